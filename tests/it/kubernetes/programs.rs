@@ -18,6 +18,11 @@ const HELM: &str = "v3.22.0";
 const LINKER_FLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.36.3 \
     -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=36";
 
+/// The environment of every build. The builds share compiled packages only if their flags are the same. Debug
+/// information and the compiler's frequent garbage collection would only cost time.
+const GO_ENVIRONMENT: [(&str, &str); 3] =
+    [("CGO_ENABLED", "0"), ("GOFLAGS", "-buildvcs=false -trimpath -gcflags=all=-dwarf=false"), ("GOGC", "400")];
+
 /// The programs.
 pub enum Programs {
     /// A directory with a program of each name.
@@ -74,7 +79,7 @@ fn build() -> Result<PathBuf, String> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/controlplane");
     once(&kept().join(format!("{:016x}", key(&source))), |program| {
         let mut go = Command::new("go");
-        go.args(["build", "-buildvcs=false", "-trimpath", "-ldflags", LINKER_FLAGS, "-o"]).arg(program).arg(".");
+        go.args(["build", "-ldflags", LINKER_FLAGS, "-o"]).arg(program).arg(".");
         go.current_dir(&source);
         go
     })
@@ -85,7 +90,7 @@ pub fn helm() -> Result<Command, String> {
     // Helm needs newer libraries of Kubernetes than the control plane, so it is no part of that program.
     let directory = once(&kept().join(format!("helm-{HELM}")), |directory| {
         let mut go = Command::new("go");
-        go.args(["install", "-trimpath", "-ldflags", "-s -w", &format!("helm.sh/helm/v3/cmd/helm@{HELM}")]);
+        go.args(["install", "-ldflags", "-s -w", &format!("helm.sh/helm/v3/cmd/helm@{HELM}")]);
         go.env("GOBIN", directory);
         go
     })?;
@@ -105,7 +110,7 @@ fn once(built: &Path, go: impl FnOnce(&Path) -> Command) -> Result<PathBuf, Stri
     eprintln!("building {}; this takes some minutes, once", built.display());
     let unfinished = built.with_extension("unfinished");
     let mut go = go(&unfinished);
-    let output = go.env("CGO_ENABLED", "0").output().map_err(|error| {
+    let output = go.envs(GO_ENVIRONMENT).output().map_err(|error| {
         format!(
             "go cannot be started ({error}). Tests against a real Kubernetes API server need Go 1.26 \
              (https://go.dev/dl), or {ASSETS} naming a directory with etcd, kube-apiserver, \
