@@ -45,6 +45,7 @@ mod requests;
 mod rest;
 pub mod session;
 mod spelling;
+mod static_pod;
 pub mod status;
 mod term_ledger;
 pub mod text;

@@ -22,6 +22,7 @@ use crate::objects::FIELD_MANAGER;
 use crate::reasons::Urgency;
 use crate::report::Report;
 use crate::requests::Budget;
+use crate::static_pod;
 use crate::watch::Objects;
 
 /// The reporting controller of the Events.
@@ -196,7 +197,8 @@ fn to_api(at: Timestamp, event: Event, instance: &str) -> api::Event {
             kind: Some(about.kind.name().to_owned()),
             name: Some(about.name.to_string()),
             namespace,
-            uid: text(&uid),
+            // `kubectl describe` finds the Events of a static Pod by its hash.
+            uid: text(static_pod::hash(&uid).unwrap_or(&uid)),
             ..ObjectReference::default()
         }),
         event_time: Some(micro_time(at)),

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::live::Live;
 use crate::key::Key;
 use crate::objects::{self, Kind, Object};
+use crate::static_pod;
 use crate::translate::annotations;
 
 /// A kind that is watched.
@@ -113,8 +114,8 @@ macro_rules! typed {
             type Wire = $type;
 
             fn keep(mut wire: $type) -> Result<(objects::ObjectMeta, Live), String> {
-                if let Some(hash) = wire.metadata.annotations.get(STATIC_POD) {
-                    wire.metadata.uid = Some(hash.clone());
+                if let Some(uid) = static_pod::uid(&wire.metadata).filter(|_| Self::KIND == Kind::Pod) {
+                    wire.metadata.uid = Some(uid);
                 }
                 let metadata = wire.metadata.clone();
                 trim($kind, &mut wire.metadata);
@@ -162,15 +163,9 @@ custom!(IpPools, Kind::IpPool, "ippools");
 custom!(ExternalIpPools, Kind::ExternalIpPool, "externalippools");
 custom!(Egresses, Kind::Egress, "egresses");
 
-/// The annotation of a Pod that the kubelet makes to show a static Pod. Its value tells static Pods apart.
-///
-/// A static Pod runs on when somebody deletes the object that shows it. The kubelet makes another one, with another UID
-/// and the same annotation. So the value stands for the UID, as in Events of the kubelet.
-const STATIC_POD: &str = "kubernetes.io/config.mirror";
-
 /// Whether an object only shows a static Pod. Its deletion does not prove that the Pod is gone.
 pub fn shows_static_pod(live: &Live) -> bool {
-    matches!(&live.object, Ok(Object::Pod(pod)) if pod.metadata.annotations.contains_key(STATIC_POD))
+    static_pod::hash(&live.uid).is_some()
 }
 
 /// Drops the labels and annotations that nothing reads.
@@ -178,7 +173,7 @@ fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
     if kind != Kind::Node && kind != Kind::Namespace {
         metadata.labels.clear();
     }
-    metadata.annotations.retain(|key, _| annotations::is_read(key) || &**key == STATIC_POD);
+    metadata.annotations.retain(|key, _| annotations::is_read(key));
 }
 
 fn keep_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), String> {
@@ -195,4 +190,39 @@ fn keep_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live
         managers: serde_json::from_value(managers).unwrap_or_default(),
     };
     Ok((metadata, live))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn annotated<T: Watchable>(namespace: &str, name: &str, hash: &str) -> Live {
+        let annotations = json!({"kubernetes.io/config.mirror": hash});
+        let metadata = json!({"namespace": namespace, "name": name, "uid": "own", "annotations": annotations});
+        let wire = serde_json::from_value(json!({"metadata": metadata, "spec": {}})).expect("is an object");
+        T::keep(wire).expect("is kept").1
+    }
+
+    #[test]
+    fn only_a_pod_with_a_short_hash_shows_a_static_pod() {
+        assert!(shows_static_pod(&annotated::<Pods>("db", "pg", &"a".repeat(64))));
+        for other in [
+            annotated::<Pods>("db", "pg", ""),
+            annotated::<Pods>("db", "pg", &"a".repeat(65)),
+            annotated::<StatefulSets>("db", "pg", "hash"),
+        ] {
+            assert_eq!((&*other.uid, shows_static_pod(&other)), ("own", false));
+        }
+    }
+
+    #[test]
+    fn no_pod_gets_the_uid_of_another_by_its_hash() {
+        let uid = annotated::<Pods>("db", "pg", "hash").uid;
+        assert_eq!(static_pod::hash(&uid), Some("hash"));
+        for (namespace, name, hash) in [("web", "pg", "hash"), ("db", "other", "hash"), ("web", "pg", &*uid)] {
+            assert_ne!(annotated::<Pods>(namespace, name, hash).uid, uid);
+        }
+    }
 }
