@@ -5,6 +5,8 @@
 //! - a deletion that a watch has shown,
 //! - the API server's answer about the object by name ([`Absent`](crate::requests::Absent) says which answer counts),
 //! - a complete list of its Namespace that began after the ledger recorded the object.
+//!
+//! A static Pod runs without its object, so it is gone only if the object stays missing.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,6 +28,7 @@ use crate::lane::Lane;
 use crate::ledger::{Ledger, Unproposed};
 use crate::objects::Kind;
 use crate::requests::{answered, list_all};
+use crate::static_pod;
 use crate::term_ledger::Deposed;
 use crate::translate;
 use crate::watch::{Pods, Watched};
@@ -36,6 +39,10 @@ const NOT_LED: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 16;
 /// The most objects in one entry.
 const ENTRY_MAX: usize = 256;
+/// After this long the kubelet has shown a static Pod again, if the Pod still runs. It does so at once if it sees the
+/// deletion, and otherwise when it next looks at the Pod: after its `syncFrequency` of 1 min and up to half of that
+/// (`podWorkers.completeWork`).
+pub(super) const SHOWN_AGAIN: Duration = Duration::from_mins(2);
 
 /// The Pods of Namespaces that were listed because many of their Pods may be gone.
 struct Listed {
@@ -134,6 +141,13 @@ impl<L: Ledger> Reconciler<L> {
             // Its watch will show it. A StatefulSet with another UID takes over what the former one of its name had.
             self.queues.reconcile.retry(key);
             return None;
+        }
+        if found.is_none() && static_pod::hash(&uid).is_some() {
+            let left = SHOWN_AGAIN.saturating_sub(self.objects.cache.note_missing(&key));
+            if !left.is_zero() {
+                self.queues.reconcile.add_after(key, left);
+                return None;
+            }
         }
         if found.is_none() {
             self.forget(&key);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_statemachine::Tables;
 use serde_json::{Value, json};
 
+use super::absence::SHOWN_AGAIN;
 use super::{Readiness, Reconciler};
 use crate::events::{Recorder, Unwritten};
 use crate::feedback::Feedback;
@@ -445,4 +446,25 @@ async fn a_refusal_that_a_new_leader_finds_is_no_news() {
     fixture.show::<StatefulSets>(&malformed);
     fixture.reconcile(&key).await;
     assert_eq!(fixture.events.act.try_recv().map(|(_, event)| event.reason), Ok(EventReason::Refused));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_static_pod_that_no_list_shows_is_gone_only_if_it_stays_missing() {
+    let fixture = Fixture::new();
+    fixture.declare::<StatefulSets>(&set(1));
+    fixture.show::<StatefulSets>(&set(1));
+    let mut mirror = on_node(0, "pod-0", "Running");
+    mirror["metadata"]["annotations"]["kubernetes.io/config.mirror"] = "hash".into();
+    fixture.declare::<Pods>(&mirror);
+    let (key, _) = keep::<Pods>(&mirror);
+    let object = key.object().expect("the ledger records Pods");
+    for _ in 0..2 {
+        fixture.sweep().await;
+        assert!(fixture.reconciler.ledger.recorded(&object).is_some());
+        tokio::time::advance(SHOWN_AGAIN / 2).await;
+    }
+    let due = tokio::time::timeout(SHOWN_AGAIN, fixture.reconciler.queues.reconcile.of(Lane::Addresses).take()).await;
+    assert_eq!(due.expect("it is looked for again"), [key]);
+    fixture.sweep().await;
+    assert_eq!(fixture.reconciler.ledger.recorded(&object), None);
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
 use holdfast_statemachine::Name;
+use tokio::time::Instant;
 
 use super::live::Live;
 use crate::key::Key;
@@ -25,6 +27,8 @@ struct Seen {
     deleted: BTreeMap<Key, Name>,
     /// The last Pod of each name that is no longer shown, until the ledger knows of its end.
     former: BTreeMap<Key, Former>,
+    /// When each static Pod was first found missing, until it is shown again or the ledger knows of its end.
+    missing: BTreeMap<Key, Instant>,
 }
 
 /// A Pod that is no longer shown.
@@ -132,9 +136,15 @@ impl Cache {
         })
     }
 
+    /// Notes that no object shows a static Pod. Returns for how long that has been known.
+    pub fn note_missing(&self, key: &Key) -> Duration {
+        self.write(|seen| seen.missing.entry(key.clone()).or_insert_with(Instant::now).elapsed())
+    }
+
     /// The ledger knows of the end of every Pod of this name but the one with the UID `newest`.
     pub fn forget_former(&self, key: &Key, newest: Option<&Name>) {
         self.write(|seen| {
+            seen.missing.remove(key);
             if seen.former.get(key).is_some_and(|former| newest != Some(&former.uid)) {
                 seen.former.remove(key);
             }
@@ -145,6 +155,7 @@ impl Cache {
     pub fn apply(&self, key: Key, live: Arc<Live>) -> Option<Arc<Live>> {
         self.write(|seen| {
             seen.deleted.remove(&key);
+            seen.missing.remove(&key);
             if let Some(other) = seen.live.get(&key).filter(|before| before.uid != live.uid).cloned() {
                 seen.keep_latest(&key, &other);
             }

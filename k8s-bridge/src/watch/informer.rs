@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::StreamExt;
 use holdfast_statemachine::Name;
@@ -28,11 +28,6 @@ use crate::requests::{Pauses, cause};
 
 /// Objects on one page of a list.
 const PAGE: u32 = 500;
-
-/// After this long the kubelet has shown a static Pod again, if the Pod still runs. It does so at once if it sees the
-/// deletion, and otherwise when it next looks at the Pod: after its `syncFrequency` of 1 min and up to half of that
-/// (`podWorkers.completeWork`).
-const SHOWN_AGAIN: Duration = Duration::from_mins(2);
 
 /// Follows kinds of objects for one leader session.
 #[derive(Clone)]
@@ -136,9 +131,9 @@ impl Informer {
     fn deleted(&self, key: Key, live: &Live) {
         if shows_static_pod(live) {
             self.objects.cache.forget(std::slice::from_ref(&key));
-            return self.queues.reconcile.add_after(key, SHOWN_AGAIN);
+        } else {
+            self.objects.cache.delete(key.clone(), live);
         }
-        self.objects.cache.delete(key.clone(), live);
         self.queue(key, None);
     }
 
@@ -223,7 +218,7 @@ mod tests {
             (informer.objects.cache.deleted(&key), informer.queues.reconcile.due())
         };
         let mirror = json!({"kubernetes.io/config.mirror": "hash"});
-        assert_eq!(delete(pod("1", &mirror)), (None, 0), "it is looked for later");
+        assert_eq!(delete(pod("1", &mirror)), (None, 1), "the API server is to be asked for it");
         assert_eq!(delete(pod("1", &json!({}))), (Some("1".into()), 1));
         assert_eq!(pod("1", &mirror).uid, pod("2", &mirror).uid, "the kubelet shows the same Pod again");
     }

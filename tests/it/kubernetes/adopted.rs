@@ -54,9 +54,12 @@ async fn services_keep_their_addresses(harness: &Harness, space: &str) {
 }
 
 /// Somebody deletes the object that shows a static Pod. The kubelet makes another one, and the Pod runs all the time.
+/// A leader that is elected in between has never seen the object.
 async fn a_static_pod_keeps_its_address(harness: &Harness, space: &str) {
     let pod = Held::Other(format!("{space}/dns-node1"));
     harness.api.delete_now(Kind::Pod, space, "dns-node1").await;
+    harness.seen().await;
+    harness.group.holdfast(&["leader", "transfer"]).expect(0);
     harness.seen().await;
     assert_eq!(holder(&harness.rows().await, "10.9.0.10"), Some(&pod));
     show_static_pod(harness, space).await;
