@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
+use holdfast::wire::words::counted;
 use holdfast_api::{Client, ClientError, v1};
 use prost::{Message, Name};
 use serde::Serialize;
@@ -203,6 +204,11 @@ pub async fn status(arguments: &ClientArguments) -> Result<(), Failure> {
     let expiry = answers.answered.iter().filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
     if let Some((at, name)) = expiry.min().filter(|_| arguments.for_people()) {
         output::say(format_args!("the first certificate of a replica expires at {at}: that of {name}"))?;
+    }
+    let newest = answers.answered.iter().map(|(_, it)| it).max_by_key(|it| it.applied_index);
+    if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.for_people()) {
+        let addresses = counted(it.lost_pod_addresses, "address is", "addresses are");
+        output::say(format_args!("{addresses} kept for Pods that are gone and may still run"))?;
     }
     for (_, it) in answers.answered.iter().filter(|_| arguments.for_people()) {
         for held_back in it.rules.iter().flat_map(|rules| &rules.held_back) {

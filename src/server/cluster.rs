@@ -274,6 +274,7 @@ impl<R: Replica> Service for ClusterService<R> {
             members: items,
             kubernetes,
             certificate_expires: self.credentials.as_ref().map(|credentials| expiry(credentials)),
+            lost_pod_addresses: store.read(|ledger| ledger.tables().lost().len()) as u64,
         }))
     }
 
