@@ -263,13 +263,15 @@ async fn addresses_of_egresses() {
 async fn several_addresses_of_one_egress() {
     let Some(harness) = Harness::start().await else { return };
     harness.nodes(&["node1", "node2", "node3"]).await;
-    for (name, address) in [("one", "1.1.1.1"), ("two", "1.1.2.1"), ("six", "2021::1")] {
-        harness.api.create(Kind::ExternalIpPool, &external_pool(name, &[range(address, address)])).await;
+    for (name, start, end) in
+        [("one", "1.1.1.1", "1.1.1.1"), ("two", "1.1.2.1", "1.1.2.9"), ("six", "2021::1", "2021::1")]
+    {
+        harness.api.create(Kind::ExternalIpPool, &external_pool(name, &[range(start, end)])).await;
     }
-    let fields = json!({"externalIPPools": ["one", "two", "six", "none"], "egressIPs": ["", "1.1.2.1", ""]});
+    let fields = json!({"externalIPPools": ["one", "two", "six", "none"], "egressIPs": ["", "1.1.2.5", ""]});
     harness.api.create(Kind::Egress, &egress("several", &fields)).await;
     let filled = |egress: Option<&Value>| {
-        egress.is_some_and(|it| it["spec"]["egressIPs"] == json!(["1.1.1.1", "1.1.2.1", "2021::1", ""]))
+        egress.is_some_and(|it| it["spec"]["egressIPs"] == json!(["1.1.1.1", "1.1.2.5", "2021::1", ""]))
     };
     harness.api.until(Kind::Egress, "", "several", "each address at its index", filled).await;
     let why = harness.condition(Kind::Egress, "several", "IPAllocated", "False", "AllocationError").await;
@@ -283,6 +285,12 @@ async fn several_addresses_of_one_egress() {
     harness.api.create(Kind::ExternalIpPool, &external_pool("none", &[range("1.1.4.1", "1.1.4.1")])).await;
     harness.condition(Kind::Egress, "several", "IPAllocated", "True", "Allocated").await;
     harness.condition(Kind::Egress, "several", "IPAssigned", "True", "Assigned").await;
+    // An address that is no longer asked for stays, although lower ones are free.
+    harness.api.patch(Kind::Egress, "", "several", &json!({"spec": {"egressIPs": null}})).await;
+    let same = |egress: Option<&Value>| {
+        egress.is_some_and(|it| it["spec"]["egressIPs"] == json!(["1.1.1.1", "1.1.2.5", "2021::1", "1.1.4.1"]))
+    };
+    harness.api.until(Kind::Egress, "", "several", "the same addresses again", same).await;
     harness.quiescent().await;
     harness.end().await;
 }

@@ -1,50 +1,106 @@
 //! Addresses of Pods whose objects are gone and whose containers may still run.
 
+use std::time::Instant;
+
 use serde_json::{Value, json};
 
-use super::harness::{Harness, Kind, node, pool, range, ready, run_of, set};
+use super::harness::{Harness, Kind, PATIENCE, PAUSE, node, pool, range, ready, run_of, set};
 use super::{Addresses, Kubelet};
+use crate::fixtures::{free_addresses, http_get};
 
-/// Changes the condition Ready of the Node to which all Pods are given.
+/// Changes the condition Ready of the Node to which all Pods are given, and waits until the ledger knows.
 async fn answers(harness: &Harness, status: &str) {
     let patch = json!({"status": {"conditions": [ready(status)]}});
     harness.api.patch_status(Kind::Node, "", "node", "kubelet", &patch).await;
+    let is_ready = status == "True";
+    harness
+        .ledger("the Node's condition", |rows| rows.nodes.get("node").is_some_and(|row| row.ready == is_ready))
+        .await;
+}
+
+/// Starts a follower anew so that it serves metrics. Returns where it does.
+async fn serve_metrics(harness: &mut Harness) -> String {
+    let (follower, at) = ((harness.leader().await + 1) % 3, free_addresses(1).remove(0));
+    harness.group.kill(follower);
+    harness.group.start_replica_with(follower, &["--metrics-listen", &at]);
+    at
+}
+
+/// Waits until the metrics count so many addresses of lost Pods. A follower may be behind.
+async fn metrics_count(at: &str, addresses: u32) {
+    let (wanted, deadline) = (format!("holdfast_lost_pod_addresses {addresses}.0"), Instant::now() + PATIENCE);
+    while !http_get(at, "/metrics").lines().any(|line| line == wanted) {
+        assert!(Instant::now() < deadline, "the metrics do not come to say {wanted}");
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Deletes the last Pod of `first` by force and gives up its ordinal. A new StatefulSet `next` waits for the address.
+async fn give_up(harness: &Harness, space: &str, ordinal: u32, next: &str) {
+    harness.api.delete_now(Kind::Pod, space, &format!("first-{ordinal}")).await;
+    harness.scale(space, "first", ordinal).await;
+    let address = format!("10.3.3.{}", 10 + ordinal).parse().expect("an address");
+    harness.ledger("an address that is kept", |rows| rows.kept.contains(&address)).await;
+    harness.api.create(Kind::StatefulSet, &set(space, next, 1, "lost")).await;
+    let note = harness.event(Kind::StatefulSet, next, "Waiting").await;
+    assert!(note.contains("1 needed, 0 free"), "{note}");
 }
 
 /// A Pod is deleted by force on a Node that does not answer. Another StatefulSet gets its address only when an operator
-/// says that the Node is off.
+/// fences the Node, taints it as out of service, or deletes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_address_of_a_pod_that_may_still_run_is_kept() {
-    let Some(harness) = Harness::start().await else { return };
+    let Some(mut harness) = Harness::start().await else { return };
+    let metrics = serve_metrics(&mut harness).await;
     let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
     let space = harness.namespace("lost").await;
     harness.api.create(Kind::Node, &node("node")).await;
-    harness.api.create(Kind::IpPool, &pool("lost", &[range("10.3.3.10", "10.3.3.11")], "10.3.3.1", 24)).await;
-    let mut first = set(&space, "first", 2, "lost");
+    harness.api.create(Kind::IpPool, &pool("lost", &[range("10.3.3.10", "10.3.3.13")], "10.3.3.1", 24)).await;
+    let mut first = set(&space, "first", 4, "lost");
     first["metadata"]["annotations"] = json!({"holdfast.dev/when-scaled": "release"});
     first["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 0.into();
     harness.api.create(Kind::StatefulSet, &first).await;
-    harness.runs(&space, "first", 0..2).await;
-    harness.holds("lost", (&space, "first"), 0, &run_of("10.3.3.10", 2)).await;
+    harness.runs(&space, "first", 0..4).await;
+    harness.holds("lost", (&space, "first"), 0, &run_of("10.3.3.10", 4)).await;
 
     answers(&harness, "Unknown").await;
-    harness.ledger("a Node that is not ready", |rows| rows.nodes.get("node").is_some_and(|row| !row.ready)).await;
-    harness.api.delete_now(Kind::Pod, &space, "first-1").await;
-    harness.scale(&space, "first", 1).await;
-    let address = "10.3.3.11".parse().expect("an address");
-    harness.ledger("an address that is kept", |rows| rows.kept.contains(&address)).await;
-    harness.api.create(Kind::StatefulSet, &set(&space, "second", 1, "lost")).await;
-    let note = harness.event(Kind::StatefulSet, "second", "Waiting").await;
-    assert!(note.contains("1 needed, 0 free"), "{note}");
-    let explained = harness.group.holdfast(&["explain", "10.3.3.11"]).expect(0).out;
-    assert!(explained.contains(&format!("Pod {space}/first-1 on Node node may still run")), "{explained}");
+    give_up(&harness, &space, 3, "second").await;
+    metrics_count(&metrics, 1).await;
+    let status = harness.group.holdfast(&["status"]).expect(0).out;
+    assert!(status.contains("1 address is kept for Pods"), "{status}");
+    let explained = harness.group.holdfast(&["explain", "10.3.3.13"]).expect(0).out;
+    assert!(explained.contains(&format!("Pod {space}/first-3 on Node node may still run")), "{explained}");
     let says_so =
         |it: Option<&Value>| it.is_some_and(|it| it["status"]["conditions"].to_string().contains("1 is kept"));
     harness.api.until(Kind::IpPool, "", "lost", "a condition that tells of the address", says_so).await;
     harness.quiescent().await;
 
     harness.group.holdfast(&["node", "fence", "node"]).expect(0);
-    harness.holds("lost", (&space, "second"), 0, &run_of("10.3.3.11", 1)).await;
+    harness.holds("lost", (&space, "second"), 0, &run_of("10.3.3.13", 1)).await;
+
+    // The fence ends when the Node answers again.
+    answers(&harness, "True").await;
+    answers(&harness, "Unknown").await;
+    give_up(&harness, &space, 2, "third").await;
+    let taint = json!({"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"});
+    harness.api.patch(Kind::Node, "", "node", &json!({"spec": {"taints": [taint]}})).await;
+    harness.holds("lost", (&space, "third"), 0, &run_of("10.3.3.12", 1)).await;
+
+    harness.api.patch(Kind::Node, "", "node", &json!({"spec": {"taints": null}})).await;
+    answers(&harness, "True").await;
+    answers(&harness, "Unknown").await;
+    give_up(&harness, &space, 1, "fourth").await;
+    harness.api.delete(Kind::Node, "", "node").await;
+    harness.holds("lost", (&space, "fourth"), 0, &run_of("10.3.3.11", 1)).await;
     harness.quiescent().await;
+
+    // No Pod runs on a deleted Node, so only the strict cool-down keeps the last address.
+    let strict = json!({"holdfast.dev/cool-down": "1d", "holdfast.dev/strict-cool-down": "true"});
+    harness.api.patch(Kind::IpPool, "", "lost", &json!({"metadata": {"annotations": strict}})).await;
+    harness.ledger("a strict cool-down", |rows| rows.pools.values().any(|row| row.wanted.strict)).await;
+    give_up(&harness, &space, 0, "fifth").await;
+    metrics_count(&metrics, 0).await;
+    let status = harness.group.holdfast(&["status"]).expect(0).out;
+    assert!(!status.contains("kept for Pods"), "{status}");
     harness.end().await;
 }

@@ -60,6 +60,12 @@ async fn a_stateful_set_scales_though_annotations_cannot_be_read() {
     harness.holds("pods", (&space, "web"), 0, &run_of("10.9.0.10", 4)).await;
     let told = harness.event(Kind::StatefulSet, "web", "Refused").await;
     assert!(told.contains("without a prefix length: write 10.9.0.10"), "{told}");
+
+    // A list that is too long is refused.
+    let pools: Vec<String> = (0..17).map(|number| format!("pool-{number}")).collect();
+    harness.api.create(Kind::StatefulSet, &set(&space, "long", 0, &pools.join(","))).await;
+    let told = harness.event(Kind::StatefulSet, "long", "Refused").await;
+    assert!(told.contains("17 items") && told.contains("at most 16"), "{told}");
     harness.end().await;
 }
 

@@ -140,6 +140,7 @@ async fn a_write_conflict_is_reported_and_repaired_once_a_minute() {
     assert!(note.starts_with("intruder keeps changing"), "{note}");
     let bridge = harness.bridge("an alarm", |bridge| bridge["contested"] != json!([])).await;
     assert_eq!(bridge["contested"], json!([{"object": "IPPool contested", "why": INTRUDER}]));
+    assert_eq!(bridge["contestedTotal"], 1);
 
     // The next change is not repaired yet. Other objects are repaired as before.
     let edit = json!({"status": {"usage": {"used": 99}}});
