@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::group_lease::{DURATION, GroupLease};
+use super::until_fit::CHECKED_AGAIN;
 use super::{Options, Unfit, run};
 use crate::crds;
 use crate::in_memory::{Api, InMemory, Made, has_event};
@@ -120,6 +121,19 @@ async fn a_group_that_has_adopted_waits_until_the_cause_is_gone() {
     bridge.phase(|phase| *phase == Phase::Following).await;
     bridge.ledger.lead(Some(2));
     bridge.phase(is_unfit).await;
+    define(&bridge.api, crds::NAMES[2], &json!(crds::STANDALONE));
+    bridge.phase(|phase| *phase == Phase::Listing).await;
+    assert!(!bridge.running.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_ends_when_the_api_becomes_unfit_and_another_begins_when_it_fits() {
+    let bridge = Bridge::start(adopted(Mode::Standalone), api(&json!(crds::STANDALONE)));
+    bridge.phase(|phase| *phase == Phase::Listing).await;
+    define(&bridge.api, crds::NAMES[2], &json!("another"));
+    sleep(CHECKED_AGAIN).await;
+    let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
+    assert!(why.contains(crds::NAMES[2]), "{why}");
     define(&bridge.api, crds::NAMES[2], &json!(crds::STANDALONE));
     bridge.phase(|phase| *phase == Phase::Listing).await;
     assert!(!bridge.running.is_finished());

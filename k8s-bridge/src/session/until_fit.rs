@@ -22,7 +22,7 @@ use crate::requests::pause;
 use crate::watch::Objects;
 
 /// How often a session checks that the Kubernetes API is still what the mode needs.
-const CHECKED_AGAIN: Duration = Duration::from_mins(1);
+pub(super) const CHECKED_AGAIN: Duration = Duration::from_mins(1);
 /// The API server forgets an Event after an hour, so the Event is repeated.
 const REPEATED_AFTER: Duration = Duration::from_mins(10);
 
