@@ -165,9 +165,13 @@ async fn writes_again_what_a_restored_etcd_lacks(harness: &Harness) {
     let before = harness.writes().len();
     harness.control_plane().start_api_server();
     harness.api.until_within(PATIENCE * 3, (Kind::IpPool, "", "quiet"), "what was granted", shows_vm).await;
-    let again = harness.writes().into_iter().skip(before);
     let of_pool = |event: &Value| event["objectRef"]["resource"] == "ippools" && event["objectRef"]["name"] == "quiet";
-    assert_ne!(again.filter(of_pool).count(), 0, "the restored pool did not show it");
+    // The API server records a request after it has answered.
+    let deadline = Instant::now() + PATIENCE;
+    while !harness.writes().iter().skip(before).any(of_pool) {
+        assert!(Instant::now() < deadline, "the restored pool was not written");
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// A connection to the API server that can be cut.
@@ -240,7 +244,8 @@ async fn a_resumed_watch_is_up_before_anything_changes() {
 /// An API server that forgets each version at once would have to list all objects without end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kind_whose_versions_expire_at_once_is_listed_at_growing_pauses() {
-    const LISTS: usize = 5;
+    // One leader needs five lists. Each new leader begins with the shortest pause again.
+    const LISTS_MAX: usize = 20;
     let Some(fixture) = Fixture::empty().await else { return };
     let (listed, mut lists) = unbounded_channel();
     let intercept = move |asked: &Parts| {
@@ -254,15 +259,15 @@ async fn a_kind_whose_versions_expire_at_once_is_listed_at_growing_pauses() {
     };
     fixture.route_through(intercept).await;
     let harness = fixture.start_group(&[]);
-    let mut times = Vec::new();
-    while times.len() < LISTS {
-        times.push(tokio::time::timeout(PATIENCE, lists.recv()).await.expect("it is listed again").expect("goes on"));
-    }
-    // The second list follows at once. Each pause after it is longer than the one before, whose random part is at most
-    // as long as the rest.
-    let pauses: Vec<Duration> = times.windows(2).skip(1).map(|two| two[1] - two[0]).collect();
+    // The second list follows at once. The least pause doubles with each list after it.
     let least = [250, 500, 1_000].map(Duration::from_millis);
-    assert!(pauses.iter().zip(least).all(|(pause, least)| *pause >= least), "{pauses:?}");
+    let have_grown = |three: &[Duration]| three.iter().zip(least).all(|(pause, least)| *pause >= least);
+    let (mut last, mut pauses) = (None::<Instant>, Vec::<Duration>::new());
+    while !pauses.windows(least.len()).any(have_grown) {
+        assert!(pauses.len() < LISTS_MAX, "{pauses:?}");
+        let at = tokio::time::timeout(PATIENCE, lists.recv()).await.expect("it is listed again").expect("goes on");
+        pauses.extend(last.replace(at).map(|before| at.duration_since(before)));
+    }
     harness.end().await;
 }
 
