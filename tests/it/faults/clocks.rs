@@ -5,9 +5,9 @@ use std::process::Command;
 
 use holdfast_api::Client;
 use holdfast_api::v1::command::Action;
-use holdfast_api::v1::{ListPoolsRequest, PutPool};
+use holdfast_api::v1::{ListPoolsRequest, Pool, PutPool, Reference, ReleaseReservation, Reserve, ReserveSpec};
 
-use super::ask::{grant, propose, put_pool, release};
+use super::ask::{grant, named, only, propose, put_pool, release};
 use super::group::{Group, eventually};
 use super::serial;
 
@@ -43,19 +43,40 @@ fn cooling_pool(name: &str, cidr: &str, cool_down: &str) -> Action {
     Action::PutPool(PutPool { cool_down: cool_down.to_owned(), ..put })
 }
 
-/// How many addresses of a pool are cooling down.
-async fn cooling(client: &Client, pool: &str) -> u64 {
-    let request = ListPoolsRequest { name: pool.to_owned(), ..ListPoolsRequest::default() };
-    client.list_pools(request).await.expect("a group that is whole").items[0].cooling
+/// A pool as it is now.
+async fn pool(client: &Client, name: &str) -> Pool {
+    let request = ListPoolsRequest { name: name.to_owned(), ..ListPoolsRequest::default() };
+    client.list_pools(request).await.expect("a group that is whole").items.remove(0)
 }
 
-/// Asserts that time passes as it should: a short cool-down ends, and a long one does not.
+/// Declares and deletes a StatefulSet that retains one address of a pool for this long.
+async fn retain(client: &Client, pool: &str, when_deleted: &str) {
+    let id = Some(Reference { namespace: "db".to_owned(), ..named("StatefulSet", pool) });
+    let spec = ReserveSpec {
+        replicas: 1,
+        pools: vec![pool.to_owned()],
+        contiguity: "preferred".to_owned(),
+        when_scaled: "retain".to_owned(),
+        when_deleted: when_deleted.to_owned(),
+        ..ReserveSpec::default()
+    };
+    let reserve = Action::Reserve(Reserve { id: id.clone(), uid: pool.to_owned(), spec: Some(spec) });
+    for action in [reserve, Action::ReleaseReservation(ReleaseReservation { id, uid: pool.to_owned() })] {
+        let answer = client.propose_repeatedly(propose([action])).await.expect("a group that is whole");
+        only(answer).expect("it is not refused");
+    }
+}
+
+/// Asserts that time passes as it should: a short cool-down and a short retention end, and long ones do not.
 async fn time_goes_on(client: &Client, round: &str) {
+    retain(client, "retained", "300ms").await;
     for action in [grant(round, "short", None), release(round)] {
         client.propose_repeatedly(propose([action])).await.expect("a group that is whole");
     }
-    eventually("a short cool-down ends", async || (cooling(client, "short").await == 0).then_some(())).await;
-    assert_eq!(cooling(client, "long").await, 1, "a day has not passed: {round}");
+    eventually("a short cool-down ends", async || (pool(client, "short").await.cooling == 0).then_some(())).await;
+    eventually("a short retention ends", async || (pool(client, "retained").await.used == 0).then_some(())).await;
+    let long = pool(client, "long").await;
+    assert_eq!((long.cooling, long.used), (1, 1), "a day has not passed: {round}");
 }
 
 /// Clocks are set ten years ahead and back, while a replica leads and before one is elected. Nothing ends early, and
@@ -90,8 +111,13 @@ async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
     }
     let mut leader = group.leader().await;
     let client = group.client();
-    let pools = propose([cooling_pool("short", "10.0.0.0/24", "300ms"), cooling_pool("long", "10.1.0.0/24", "1d")]);
+    let pools = propose([
+        cooling_pool("short", "10.0.0.0/24", "300ms"),
+        cooling_pool("long", "10.1.0.0/24", "1d"),
+        put_pool("retained", "10.2.0.0/24"),
+    ]);
     client.propose_repeatedly(pools).await.expect("a group that is formed");
+    retain(&client, "long", "1d").await;
     for action in [grant("a", "long", None), release("a")] {
         client.propose_repeatedly(propose([action])).await.expect("a group that is formed");
     }
