@@ -4,7 +4,7 @@
 //! `cargo bench --bench bridge -- --runs 3`
 //!
 //! `--only takeover` and `--only mass` measure how long Egress addresses wait beside many Pods. They are in files of
-//! their own.
+//! their own. `HOLDFAST_TEST_BINARY` may name another build to measure.
 //!
 //! etcd, kube-apiserver, kube-controller-manager (which makes the Pods), three replicas and this program share the
 //! machine. Objects are created one after the other. A time begins with the call that creates an object and ends with
@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use futures::StreamExt;
+use holdfast_api::Client;
+use holdfast_api::v1::StatusRequest;
 use kube::core::DynamicObject;
 use kube::runtime::watcher::{self, Event, watcher};
 use serde_json::{Value, json};
@@ -35,10 +37,12 @@ mod stub_pods;
 #[path = "bridge/takeover.rs"]
 mod takeover;
 
-use kubernetes::harness::{Api, Harness, Kind, egress, external_pool, node, pool, range, ready, set};
+use kubernetes::harness::{Api, Harness, Kind, egress, external_pool, name_of, node, pool, range, ready, set};
 
 /// How long to wait for an event. Only a failing run waits this long.
 const PATIENCE: Duration = Duration::from_mins(3);
+/// The pause between two looks at something that no event announces.
+const PAUSE: Duration = Duration::from_millis(200);
 /// Replicas of each StatefulSet.
 const REPLICAS: u32 = 5;
 
@@ -129,9 +133,52 @@ fn print(what: &str, runs: &[Run]) {
 async fn harness() -> Harness {
     let harness = Harness::start().await.expect("these tests are not turned off");
     // The adoption at the first start is not measured.
-    let working = |out: &str| out.contains(": working");
-    while !working(&harness.group.holdfast(&["status"]).out) {}
+    assert!(within(PATIENCE, async || is_working(&harness).await).await, "the bridge does not begin to work");
     harness
+}
+
+/// Whether a condition comes to hold within this time.
+async fn within(limit: Duration, holds: impl AsyncFn() -> bool) -> bool {
+    let waiting = async {
+        while !holds().await {
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    tokio::time::timeout(limit, waiting).await.is_ok()
+}
+
+/// Whether the bridge of a running replica has compared all objects with the ledger.
+async fn is_working(harness: &Harness) -> bool {
+    for (endpoint, _) in harness.group.endpoints.iter().zip(&harness.group.replicas).filter(|(_, it)| it.is_some()) {
+        let status = Client::new([endpoint]).expect("an endpoint").status(StatusRequest {}).await;
+        if status.is_ok_and(|status| status.kubernetes.is_some_and(|bridge| bridge.phase == "working")) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Waits until the bridge has bound a new Pod, and so has seen all earlier ones. A slow bridge does not end the run.
+async fn catch_up(harness: &Harness) {
+    harness.api.create(Kind::IpPool, &pool("last", &[range("10.65.0.10", "10.65.0.10")], "10.65.0.1", 24)).await;
+    harness.api.create(Kind::StatefulSet, &set("default", "last", 1, "last")).await;
+    let pools = harness.api.of(Kind::IpPool, "");
+    let is_bound =
+        async || pools.get("last").await.is_ok_and(|it| it.data["status"]["ipAddresses"][0]["phase"] == "Allocated");
+    if !within(PATIENCE, is_bound).await {
+        println!("(The bridge had not seen all Pods after {PATIENCE:?}. The measurement begins anyway.)");
+    }
+}
+
+/// Waits until so many Egresses show a Node. Returns the Node of each by its name.
+async fn placements(harness: &Harness, count: usize) -> BTreeMap<String, String> {
+    let placement = |egress: &Value| {
+        let node = egress["status"]["egressNode"].as_str().filter(|node| !node.is_empty())?;
+        Some((name_of(egress).to_owned(), node.to_owned()))
+    };
+    let shown = async || harness.api.list(Kind::Egress).await.iter().filter_map(placement).collect::<BTreeMap<_, _>>();
+    assert!(within(PATIENCE, async || shown().await.len() == count).await, "not all Egresses are placed");
+    shown().await
 }
 
 /// Objects of a kind as a watch shows them, each with the time of its event.

@@ -1,17 +1,17 @@
 //! A Node is lost again and again, while thousands of addresses are freed.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use futures::stream::{self, StreamExt};
-use holdfast_api::Client;
 use holdfast_api::client::Watch;
-use holdfast_api::v1::{Reference, WatchRequest};
-use kube::api::{DeleteParams, DynamicObject, ListParams, PropagationPolicy};
-use kube::runtime::wait::await_condition;
+use holdfast_api::v1::{ListPoolsRequest, Reference, WatchRequest};
+use holdfast_api::{Client, ClientError};
+use kube::api::{DeleteParams, ListParams, PropagationPolicy};
 use serde_json::{Value, json};
 
 use crate::kubernetes::harness::{Harness, Kind, egress, external_pool, node, pool, range, ready, set};
-use crate::{harness, stub_pods};
+use crate::{PATIENCE, catch_up, harness, placements, stub_pods, within};
 
 /// StatefulSets that shrink to 0.
 const LARGE: usize = 2;
@@ -31,11 +31,7 @@ pub async fn measure() {
     let mut egress = place(&harness).await;
     let (large, small) = (harness.namespace("large").await, harness.namespace("small").await);
     create(&harness, &large, &small).await;
-    let mut alone = Vec::new();
-    while alone.len() < ALONE {
-        alone.push(egress.lose_node(&harness).await);
-    }
-    print("alone", alone);
+    print("alone", egress.lose_nodes(&harness, |times| times == ALONE).await);
     let sessions = harness.leader_sessions();
     let begun = Instant::now();
     for at in 0..LARGE {
@@ -45,27 +41,36 @@ pub async fn measure() {
         DeleteParams { propagation_policy: Some(PropagationPolicy::Background), ..DeleteParams::default() };
     let sets = harness.api.of(Kind::StatefulSet, &small);
     let deleted = tokio::spawn(async move { sets.delete_collection(&background, &ListParams::default()).await });
-    let pools = harness.api.of(Kind::IpPool, "");
-    let freed = tokio::spawn(async move {
-        let is_free = |pool: Option<&DynamicObject>| pool.is_some_and(|it| it.data["status"]["usage"]["used"] == 0);
-        tokio::time::timeout(LIMIT, await_condition(pools, "mass", is_free)).await.is_ok()
-    });
-    let mut beside = Vec::new();
-    while !freed.is_finished() {
-        beside.push(egress.lose_node(&harness).await);
-    }
+    let is_over = Cell::new(false);
+    let freeing = async {
+        let is_free = comes_to_hold(&harness, 0, LIMIT).await;
+        is_over.set(true);
+        (is_free, begun.elapsed())
+    };
+    let ((is_free, took), beside) = tokio::join!(freeing, egress.lose_nodes(&harness, |_| is_over.get()));
     print("beside the mass", beside);
-    let how =
-        if freed.await.expect("it ends") { "all addresses were free after" } else { "some were still held after" };
-    println!("  {how} {:.0} s", begun.elapsed().as_secs_f64());
+    let how = if is_free { "all addresses were free after" } else { "some were still held after" };
+    println!("  {how} {:.0} s", took.as_secs_f64());
     let others = harness.leader_sessions() - sessions;
     if others > 0 {
         println!("  (the machine was so busy that {others} other leader sessions began; waits include elections)");
     }
-    deleted.await.expect("it ends").expect("the API server takes it");
+    if let Err(error) = deleted.await.expect("it ends") {
+        println!("  (the API server may not have deleted all StatefulSets: {error})");
+    }
     for namespace in [&large, &small] {
         stub_pods::remove(harness.control_plane(), namespace);
     }
+}
+
+/// Whether the ledger comes to hold so many addresses of the pool within this time. The pool's status is paced.
+async fn comes_to_hold(harness: &Harness, addresses: usize, limit: Duration) -> bool {
+    let client = harness.ledger_client();
+    let holds = async || {
+        let request = ListPoolsRequest { name: "mass".to_owned(), ..ListPoolsRequest::default() };
+        client.list_pools(request).await.is_ok_and(|pools| pools.items.iter().any(|it| it.used == addresses as u64))
+    };
+    within(limit, holds).await
 }
 
 fn print(when: &str, mut waits: Vec<Duration>) {
@@ -96,13 +101,14 @@ async fn place(harness: &Harness) -> Placed {
         harness.api.create(Kind::Node, &node(&format!("node-{at}"))).await;
     }
     harness.api.create(Kind::Egress, &egress("bench", &json!({"externalIPPool": "bench"}))).await;
-    let placed = harness.ledger("a placement", |rows| rows.placements.len() == 1).await;
+    let node = placements(harness, 1).await.remove("bench").expect("it is the only one");
+    let pools = harness.ledger_client().list_pools(ListPoolsRequest::default()).await.expect("the group answers");
+    let revision = pools.header.expect("each answer has one").revision;
     let egress = Reference { kind: "Egress".to_owned(), name: "bench".to_owned(), ..Reference::default() };
-    let request = WatchRequest { after_revision: Some(placed.revision), of: vec![egress] };
-    let node = placed.placements.values().next().expect("there is one").node.to_string();
+    let request = WatchRequest { after_revision: Some(revision), of: vec![egress] };
     // The leader decides. The other replicas apply its decisions later, and that is not measured.
     let leader = &harness.group.endpoints[harness.leader().await];
-    Placed { node, changes: Client::new([leader]).expect("an endpoint").watch(request) }
+    Placed { node, changes: Client::new([leader]).expect("an endpoint").with_timeout(PATIENCE).watch(request) }
 }
 
 /// Creates the StatefulSets, and waits until each has its addresses.
@@ -125,9 +131,10 @@ async fn create(harness: &Harness, large: &str, small: &str) {
     });
     stream::iter(sets.collect::<Vec<_>>()).buffer_unordered(16).collect::<Vec<_>>().await;
     let held = LARGE * REPLICAS as usize + SMALL;
-    let has_all = |pool: Option<&Value>| pool.is_some_and(|pool| pool["status"]["usage"]["used"] == held);
-    harness.api.until(Kind::IpPool, "", "mass", "all addresses held", has_all).await;
-    harness.seen().await;
+    if !comes_to_hold(harness, held, PATIENCE).await {
+        println!("(Not all addresses were held after {PATIENCE:?}. The measurement begins anyway.)");
+    }
+    catch_up(harness).await;
 }
 
 /// A Pod of a StatefulSet, as its controller creates it.
@@ -150,23 +157,35 @@ fn member(set: &Value, ordinal: u32, at: usize) -> Value {
 }
 
 impl Placed {
-    /// Takes Ready from the Node that carries the Egress. Returns the time from the API server's answer to the decision
-    /// in the ledger. The Node is Ready again afterwards.
-    async fn lose_node(&mut self, harness: &Harness) -> Duration {
+    /// Takes Ready from the Node that carries the Egress and gives it back, once and then until it was often enough.
+    /// Returns each time from the API server's answer to the decision in the ledger.
+    async fn lose_nodes(&mut self, harness: &Harness, is_enough: impl Fn(usize) -> bool) -> Vec<Duration> {
         let is_ready = |status: &str| json!({"status": {"conditions": [ready(status)]}});
-        harness.api.patch_status(Kind::Node, "", &self.node, "bench", &is_ready("False")).await;
-        let lost = Instant::now();
-        let next = loop {
-            let changes = self.changes.next().await.expect("the group answers").changes;
+        let mut waits = Vec::new();
+        while waits.is_empty() || !is_enough(waits.len()) {
+            harness.api.patch_status(Kind::Node, "", &self.node, "bench", &is_ready("False")).await;
+            let lost = Instant::now();
+            let next = tokio::time::timeout(PATIENCE, self.next_node()).await;
+            waits.push(lost.elapsed());
+            harness.api.patch_status(Kind::Node, "", &self.node, "bench", &is_ready("True")).await;
+            let Ok(Ok(node)) = next else {
+                println!("(The last decision was not seen, so its wait is a lower bound: {next:?})");
+                break;
+            };
+            self.node = node;
+        }
+        waits
+    }
+
+    /// Waits until the ledger places the Egress on another Node.
+    async fn next_node(&mut self) -> Result<String, ClientError> {
+        loop {
+            let changes = self.changes.next().await?.changes;
             let mut placed =
                 changes.into_iter().filter(|change| change.event == "Placed").filter_map(|change| change.to);
             if let Some(next) = placed.next_back().filter(|next| *next != self.node) {
-                break next;
+                return Ok(next);
             }
-        };
-        let waited = lost.elapsed();
-        harness.api.patch_status(Kind::Node, "", &self.node, "bench", &is_ready("True")).await;
-        self.node = next;
-        waited
+        }
     }
 }
