@@ -14,19 +14,23 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::Parser;
+use kube::api::{DeleteParams, DynamicObject};
+use kube::runtime::wait::await_condition;
 use serde_json::Value;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 #[path = "../tests/it/fixtures/mod.rs"]
 mod fixtures;
 #[path = "../tests/it/kubernetes/mod.rs"]
 mod kubernetes;
 
-use kubernetes::harness::{Api, Fixture, Harness, Kind, pool, range, set};
+use kubernetes::harness::{Api, Fixture, Harness, Kind, PAUSE, pool, range, set};
 
 const POOLS: u32 = 4;
 /// How long 8,000 Pods may take to be created, and each of them to be known.
 const PATIENCE: Duration = Duration::from_mins(20);
+/// A reservation is waited for at most this long.
+const LIMIT: Duration = Duration::from_mins(1);
 /// The time between two StatefulSets that get an address while Pods change.
 const BETWEEN_SETS: Duration = Duration::from_secs(5);
 
@@ -50,24 +54,26 @@ struct Options {
     bench: bool,
 }
 
-/// What is measured at one moment.
+/// What is measured at one moment. An overloaded server may not answer.
 struct Sample {
     /// Bytes of status that the bridge has written.
-    written: u64,
+    written: Option<u64>,
     /// Bytes that etcd has in use.
     etcd: u64,
     /// The resident size of the API server, in bytes.
-    api_server: u64,
+    api_server: Option<u64>,
 }
 
 impl Sample {
-    async fn take(harness: &Harness) -> Sample {
-        let bridge = harness.bridge("anything", |_| true).await;
-        let metrics = harness.control_plane().kubectl(&["get", "--raw", "/metrics"]).expect(0).out;
+    fn take(harness: &Harness) -> Sample {
+        let status = harness.group.holdfast(&["status", "-o", "json"]).out;
+        let status: Value = serde_json::from_str(&status).unwrap_or_default();
+        let leader = status["items"].as_array().into_iter().flatten().find(|replica| replica["role"] == "Leader");
+        let metrics = harness.control_plane().kubectl(&["get", "--raw", "/metrics", "--request-timeout=60s"]).out;
         let resident = metrics.lines().find_map(|line| line.strip_prefix("process_resident_memory_bytes "));
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a number of bytes")]
-        let api_server = resident.expect("Linux says so").parse::<f64>().expect("a number") as u64;
-        let written = bridge["statusBytes"].as_u64().expect("a number");
+        let api_server = resident.map(|bytes| bytes.parse::<f64>().expect("a number") as u64);
+        let written = leader.and_then(|leader| leader["kubernetes"]["statusBytes"].as_u64());
         Sample { written, etcd: harness.control_plane().etcd_in_use(), api_server }
     }
 }
@@ -89,27 +95,31 @@ async fn main() {
     for rate in &options.rates {
         configure(&config, *rate);
         (0..3).for_each(|replica| harness.group.kill(replica));
+        // A token lasts an hour, and all rates together may take longer.
+        harness.rotate_token().await;
         (0..3).for_each(|replica| harness.group.start_replica(replica));
         harness.seen().await;
         harness.control_plane().compact_etcd();
         let sessions = harness.leader_sessions();
-        let before = Sample::take(&harness).await;
+        let before = Sample::take(&harness);
         let api = harness.api.clone();
         let reserving = tokio::spawn(reserve(api, namespace.clone(), Duration::from_secs(options.seconds)));
-        let peak = change_pods(&harness, &namespace, &options).await;
-        let after = Sample::take(&harness).await;
-        let mut waits = reserving.await.expect("all get their addresses");
+        let (peak, deleted) = change_pods(&harness, &namespace, &options).await;
+        let after = Sample::take(&harness);
+        let mut waits = reserving.await.expect("it ends");
         waits.sort_unstable();
-        let change = |before: u64, after: u64| format!("{} -> {}", ByteSize(before), ByteSize(after));
+        let size = |bytes: Option<u64>| bytes.map_or_else(|| "unknown".to_owned(), |bytes| ByteSize(bytes).to_string());
+        let change = |before, after| format!("{} -> {}", size(before), size(after));
         println!(
             "{:<10} {:>14} {:>28} {:>10} {:>28} {:>22}",
             rate.to_string(),
-            ByteSize(after.written.saturating_sub(before.written)).to_string(),
-            change(before.etcd, after.etcd),
+            size(after.written.zip(before.written).map(|(after, before)| after.saturating_sub(before))),
+            change(Some(before.etcd), Some(after.etcd)),
             ByteSize(peak.max(after.etcd)).to_string(),
             change(before.api_server, after.api_server),
             format!("{} ms, {} ms", waits[waits.len() / 2].as_millis(), waits[waits.len() - 1].as_millis()),
         );
+        println!("({deleted} of {} Pods were deleted in time.)", options.seconds * u64::from(options.changes) / 2);
         if harness.leader_sessions() != sessions {
             println!("(Another leader session began meanwhile, which counts the bridge's bytes from 0.)");
         }
@@ -140,44 +150,54 @@ async fn fill(harness: &Harness, namespace: &str, addresses: u32) {
     }
 }
 
-/// Deletes Pods of each StatefulSet in turn. Returns the most bytes that etcd had in use.
-async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> u64 {
+/// Deletes Pods of each StatefulSet in turn. Returns the most bytes that etcd had in use, and how many Pods went.
+async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> (u64, u64) {
     let end = Instant::now() + Duration::from_secs(options.seconds);
     // Each deletion leads to another Pod.
     let mut deletions = interval(Duration::from_secs(2) / options.changes.max(1));
     deletions.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let (mut peak, mut sampled) = (0, Instant::now());
+    let (pods, mut deleted) = (harness.api.of(Kind::Pod, namespace), 0);
     for number in 0.. {
         deletions.tick().await;
         if Instant::now() >= end {
             break;
         }
         let pod = format!("set-{}-{}", number % POOLS, number / POOLS % options.addresses);
-        harness.api.delete(Kind::Pod, namespace, &pod).await;
+        deleted += u64::from(pods.delete(&pod, &DeleteParams::default()).await.is_ok());
         if sampled.elapsed() > Duration::from_secs(1) {
             sampled = Instant::now();
             peak = peak.max(harness.control_plane().etcd_in_use());
         }
     }
-    peak
+    (peak, deleted)
 }
 
-/// Creates a StatefulSet now and then. Returns how long each took until its pool showed its address.
+/// Creates a StatefulSet now and then. Returns how long each took until its pool showed its address. One that
+/// fails counts as [`LIMIT`].
 async fn reserve(api: Api, namespace: String, span: Duration) -> Vec<Duration> {
     let (end, mut waits) = (Instant::now() + span, Vec::new());
     let mut sets = interval(BETWEEN_SETS);
+    sets.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while waits.is_empty() || Instant::now() < end {
         sets.tick().await;
         let name = format!("late-{}", waits.len());
         let begin = Instant::now();
-        api.create(Kind::StatefulSet, &set(&namespace, &name, 1, "pool-0")).await;
-        let is_shown = |pool: Option<&Value>| {
-            let entries = pool.and_then(|pool| pool["status"]["ipAddresses"].as_array()).into_iter().flatten();
-            entries.into_iter().any(|entry| entry["owner"]["statefulSet"]["name"] == *name)
+        let is_shown = |pool: Option<&DynamicObject>| {
+            let mut entries = pool.and_then(|pool| pool.data["status"]["ipAddresses"].as_array()).into_iter().flatten();
+            entries.any(|entry| entry["owner"]["statefulSet"]["name"] == *name)
         };
-        api.until(Kind::IpPool, "", "pool-0", "the new address", is_shown).await;
-        waits.push(begin.elapsed());
-        api.delete(Kind::StatefulSet, &namespace, &name).await;
+        let shown = async {
+            // The API server ends a watch that falls behind.
+            while await_condition(api.of(Kind::IpPool, ""), "pool-0", is_shown).await.is_err() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        let is_created = api.try_create(Kind::StatefulSet, &set(&namespace, &name, 1, "pool-0")).await.is_ok();
+        waits.push(if is_created && timeout(LIMIT, shown).await.is_ok() { begin.elapsed() } else { LIMIT });
+        if let Err(error) = api.of(Kind::StatefulSet, &namespace).delete(&name, &DeleteParams::background()).await {
+            eprintln!("StatefulSet {name} is not deleted: {error}");
+        }
     }
     waits
 }

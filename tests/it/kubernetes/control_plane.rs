@@ -547,6 +547,8 @@ fn etcd_args(directory: &Path, client: &str, peer: &str) -> Vec<String> {
         format!("--listen-peer-urls=http://{peer}"),
         format!("--initial-advertise-peer-urls=http://{peer}"),
         format!("--initial-cluster=default=http://{peer}"),
+        // Unpaced writes of status in a benchmark exceed the default of 2 GiB.
+        format!("--quota-backend-bytes={}", 8_u64 << 30),
         "--log-level=warn".to_owned(),
         // The data need not survive a crash of the machine.
         "--unsafe-no-fsync".to_owned(),
