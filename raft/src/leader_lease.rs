@@ -6,6 +6,7 @@
 //! time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
@@ -20,9 +21,17 @@ pub(crate) struct LeaderLease {
     clocks: Mutex<BTreeMap<NodeId, u64>>,
     /// The term in which this replica fell silent, and until when.
     silent: Mutex<Option<(u64, Instant)>>,
+    /// The newest term whose lease this replica has given up. The first term is 1.
+    given_up: AtomicU64,
 }
 
 impl LeaderLease {
+    /// No answer counts for this term or an earlier one any more. This replica calls it before it helps another one to
+    /// be elected, because the quorum of its lease includes itself and that other one.
+    pub(crate) fn give_up(&self, term: u64) {
+        self.given_up.fetch_max(term, Ordering::AcqRel);
+    }
+
     /// Sends no appends of this term until this time.
     ///
     /// A leader without a quorum may still be heard by some replicas, which then vote for no other. If they are needed
@@ -65,8 +74,9 @@ impl LeaderLease {
     /// answer. `None` if no quorum has answered yet.
     pub(crate) fn renewed(&self, me: NodeId, term: u64, membership: &Membership, now: Instant) -> Option<Instant> {
         let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = term > self.given_up.load(Ordering::Acquire);
         let answered = |voter: &NodeId| {
-            let sent = newest.get(voter).filter(|(of_term, _)| *of_term == term).map(|(_, sent)| *sent);
+            let sent = newest.get(voter).filter(|(of_term, _)| counts && *of_term == term).map(|(_, sent)| *sent);
             if *voter == me { Some(now) } else { sent }
         };
         let by_quorum = |voters: &BTreeSet<NodeId>| {
@@ -109,6 +119,11 @@ mod tests {
         lease.answered(4, 7, at(4));
         assert_eq!(renewed(&[&[1, 2, 3], &[1, 4, 5]], 7, 9), Some(at(4)));
         assert_eq!(renewed(&[&[1, 2, 3]], 8, 9), None, "answers in another term do not count");
+        lease.give_up(7);
+        lease.answered(2, 7, at(8));
+        assert_eq!(renewed(&[&[1, 2, 3]], 7, 9), None, "a lease that was given up does not come back");
+        lease.answered(2, 8, at(8));
+        assert_eq!(renewed(&[&[1, 2, 3]], 8, 9), Some(at(8)));
     }
 
     #[test]

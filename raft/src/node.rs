@@ -98,10 +98,13 @@ impl Node {
             let metrics = metrics.borrow();
             (metrics.state == ServerState::Leader).then_some(metrics.current_term)
         };
-        if let Some(renewed) = elected.and_then(|term| running.leadership.lease_renewed(term)) {
+        let applied = *self.replica.applied.borrow();
+        // Until it has applied an entry of its own term, a leader may lack what its predecessor acknowledged.
+        let caught_up = elected.filter(|term| applied.log_id.is_some_and(|id| id.leader_id.term == *term));
+        if let Some(renewed) = caught_up.and_then(|term| running.leadership.lease_renewed(term)) {
             return Some(renewed.elapsed());
         }
-        self.replica.contact.staleness(self.replica.applied.borrow().index(), Instant::now())
+        self.replica.contact.staleness(applied.index(), Instant::now())
     }
 
     /// Reads the ledger as it is here. No entry is applied while `read` runs, so keep it short.

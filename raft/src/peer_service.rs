@@ -130,6 +130,9 @@ impl pb::peer_server::Peer for PeerService {
         }
         let response = running.raft.vote(wire::vote_request_of(&request)?).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+        if response.vote_granted {
+            running.leadership.give_up_lease(response.vote.leader_id.term);
+        }
         Ok(Response::new(wire::vote_response(&response)))
     }
 
@@ -281,10 +284,19 @@ impl pb::peer_server::Peer for PeerService {
     }
 
     async fn elect(&self, request: Request<pb::ElectRequest>) -> Result<Response<pb::ElectResponse>, Status> {
-        let replica = self.check(request.into_inner().route)?;
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
         let running = running(&replica);
         if replica.lifecycle.is_stopping() {
             return Err(Status::failed_precondition("this replica is stopping"));
+        }
+        let resigned = wire::vote_of(request.resigned)?.leader_id;
+        // Only the leader that has resigned releases this replica from its promise. It must not answer another leader
+        // between this look and the election.
+        let _appending = replica.appending.lock().await;
+        let followed = running.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
+        if followed.map_err(|error| Status::unavailable(error.to_string()))? != resigned {
+            return Err(Status::failed_precondition("this replica has heard of another leader or candidate"));
         }
         let asked = running.raft.trigger().elect().await;
         asked.map_err(|error| Status::unavailable(error.to_string()))?;

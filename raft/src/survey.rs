@@ -60,6 +60,13 @@ impl Survey {
     pub(crate) async fn ask(&self, node: NodeId, member: &Member, timeout: Duration) -> Option<pb::SpaceResponse> {
         let mut client = self.peers.messages(&member.address).ok()?;
         let request = pb::SpaceRequest { route: Some(self.peers.route(node)) };
-        Some(tokio::time::timeout(timeout, client.space(request)).await.ok()?.ok()?.into_inner())
+        let answer = async {
+            match client.space(request).await {
+                // The connection may be one that a restart of the member broke. The next call connects anew.
+                Err(_) => client.space(request).await,
+                answer => answer,
+            }
+        };
+        Some(tokio::time::timeout(timeout, answer).await.ok()?.ok()?.into_inner())
     }
 }

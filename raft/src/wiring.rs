@@ -232,6 +232,7 @@ impl Wiring<'_> {
             leadership: self.leadership.clone(),
             group_commit: group_commit.clone(),
             peers: self.replica.peers.clone(),
+            survey: self.survey(),
             election_min: self.replica.config.timings.election_min,
         }
     }

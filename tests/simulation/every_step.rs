@@ -18,6 +18,8 @@ use crate::schedule::Schedule;
 
 /// How many steps of each machine are tried by default.
 const SAMPLE: u32 = 3;
+/// All runs have one seed, so that they take the same steps up to their crash.
+const SEED: u64 = 1;
 
 /// What changes a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +119,7 @@ impl Crash {
     /// Runs the operation with this crash. Then the group recovers, and is checked.
     fn run(self) -> Result<Run, String> {
         let result = Mutex::new(Run { steps: 0, crashed: false });
-        let report = crate::report(u64::from(self.step), 3, |schedule| {
+        let report = crate::report(SEED, 3, |schedule| {
             schedule.report(|schedule| {
                 let (leader, follower) = self.operation.prepare(schedule)?;
                 let wanted = schedule.applied(leader);

@@ -135,9 +135,8 @@ fn what_the_log_acknowledged_survives_a_power_cut() {
             if disk.died().is_none() {
                 disk.die(Death::PowerCut, || dice.below(1 << 30) as u64);
             }
-            fs::remove_dir_all(&dir).expect("the path exists");
-            fs::rename(disk.remains(), &dir).expect("what is left of the disk was set aside");
-            disk.begin(&dir, true);
+            drop(disk);
+            restart(machine, &dir);
         }
         crate::machine::forget(&dir);
     }
@@ -180,10 +179,8 @@ fn a_log_file_is_removed_once_its_purge_is_on_disk() {
                 disk.die(Death::PowerCut, || 0);
             }
             removed += usize::from(files(&disk.remains()) < before);
-            fs::remove_dir_all(&dir).expect("the path exists");
-            fs::rename(disk.remains(), &dir).expect("what is left of the disk was set aside");
-            disk.begin(&dir, true);
             drop(disk);
+            restart(machine, &dir);
             let mut log = open(&dir);
             let first = log.purged().map_or(0, |id| id.index + 1);
             let entries = runtime.block_on(log.try_get_log_entries(first..ENTRIES)).expect("the read succeeds");
@@ -193,4 +190,40 @@ fn a_log_file_is_removed_once_its_purge_is_on_disk() {
         crate::machine::forget(&dir);
     }
     assert!((1..6).contains(&removed), "{removed} of 6 power cuts came after a file was removed");
+}
+
+/// A process that is killed between a write and its sync leaves an entry that only the kernel has. The next process
+/// acknowledges that entry without writing it again, so opening the log has to sync it.
+#[test]
+fn what_the_log_had_when_it_was_opened_survives_a_power_cut() {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("the runtime starts");
+    let root = tempfile::tempdir_in(crate::fast_dir()).expect("the disk has room");
+    let dir = root.path().join("a");
+    fs::create_dir(&dir).expect("the disk has room");
+    let machine = Machine::new(1, 0, Some(&dir));
+    machine.disk().begin(&dir, true);
+    machine.enter(|| {
+        let mut log = open(&dir);
+        runtime.block_on(log.blocking_append([entry(1, 0)])).expect("the write succeeds");
+        machine.disk().cause(Trouble::Dies(Death::Kill), 1, Steps::Disk);
+        runtime.block_on(log.blocking_append([entry(1, 1)])).expect("the write succeeds");
+        drop(log);
+        restart(machine, &dir);
+        let log = open(&dir);
+        machine.disk().die(Death::PowerCut, || 0);
+        drop(log);
+        restart(machine, &dir);
+        let state = runtime.block_on(open(&dir).get_log_state()).expect("the log state is read");
+        assert_eq!(state.last_log_id, Some(entry(1, 1).log_id));
+    });
+    crate::machine::forget(&dir);
+}
+
+/// Puts what the machine's death has left in the place of its files.
+fn restart(machine: &Machine, dir: &Path) {
+    let mut disk = machine.disk();
+    let death = disk.died().expect("the machine has died");
+    fs::remove_dir_all(dir).expect("the path exists");
+    fs::rename(disk.remains(), dir).expect("what is left of the disk was set aside");
+    disk.begin(dir, death == Death::PowerCut);
 }

@@ -34,7 +34,8 @@ fn the_installation_of_a_snapshot_may_end_at_any_step() {
 /// `false` if the snapshot was installed before that step.
 fn ends_at(trouble: Trouble, step: u32) -> bool {
     let has_come = AtomicUsize::new(0);
-    crate::run(u64::from(step), |schedule: &mut Schedule| {
+    // With one seed, all runs take the same steps up to their trouble.
+    crate::run(0, |schedule: &mut Schedule| {
         let (leader, follower) = schedule.follower_that_needs_a_snapshot()?;
         let wanted = schedule.applied(leader);
         schedule.set_all_links(follower, Link::default());
@@ -318,12 +319,47 @@ fn a_transfer_of_leadership_fails_no_call() {
                     schedule.term()
                 ));
             }
-            // The voters' promise to the former leader lasts for 700 ms.
-            if elected.saturating_sub(began) > Duration::from_secs(1) {
+            // The voters' promise to the former leader lasts for 700 ms, and nobody waits for its end.
+            if elected.saturating_sub(began) > Duration::from_millis(100) {
                 return Err(format!("nobody led from {began:?} to {elected:?}"));
             }
             (leader, successor) = (successor, leader);
         }
+        schedule.check()
+    });
+}
+
+/// Five voters need a third vote for the successor, which comes once the promises to the former leader have run out.
+#[test]
+fn five_replicas_transfer_leadership_by_one_election() {
+    crate::run_with(12, 5, |schedule: &mut Schedule| {
+        let (leader, successor) = schedule.formed()?;
+        let term = schedule.term();
+        schedule.transfer_leadership(leader, successor);
+        schedule.until("the successor leads", |schedule| schedule.leads(successor))?;
+        if schedule.term() != term + 1 {
+            return Err(format!("the term is {} after {term}", schedule.term()));
+        }
+        schedule.recover()?;
+        schedule.check()
+    });
+}
+
+/// The third replica does not hear the leader, so it votes for the successor at once. The leader hears of that election
+/// late, and must have stopped leading before.
+#[test]
+fn a_leader_resigns_before_its_successor_stands() {
+    crate::run(13, |schedule: &mut Schedule| {
+        let (leader, successor) = schedule.formed()?;
+        schedule.stop_clients();
+        schedule.pass(Duration::from_secs(4))?;
+        schedule.set_links_between(leader, 3 - leader - successor, Link { cut: true, ..Link::default() });
+        schedule.set_links_between(leader, successor, Link { latency: Duration::from_millis(150), ..Link::default() });
+        schedule.pass(Duration::from_secs(2))?;
+        schedule.transfer_leadership(leader, successor);
+        // Every step checks that no two replicas lead.
+        schedule.until("the successor leads", |schedule| schedule.leads(successor))?;
+        schedule.set_all_links(leader, Link::default());
         schedule.check()
     });
 }

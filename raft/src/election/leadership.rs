@@ -64,6 +64,11 @@ impl Leadership {
         self.lease.renewed(metrics.id, term, membership, Instant::now())
     }
 
+    /// Ends the lease for this term and all earlier ones; see [`LeaderLease::give_up`].
+    pub(crate) fn give_up_lease(&self, term: u64) {
+        self.lease.give_up(term);
+    }
+
     /// Whether leadership is being transferred. A leader takes neither proposals nor reads meanwhile.
     pub(crate) fn is_transferring(&self) -> bool {
         self.transferring.load(Ordering::Acquire)
@@ -162,15 +167,18 @@ async fn sleep_until(time: Option<Instant>) {
 pub(crate) struct Transferring<'a>(&'a Leadership);
 
 impl Transferring<'_> {
-    /// openraft sends no more heartbeats until the transfer ends.
-    pub(crate) fn pause_heartbeats(&self) {
-        self.0.raft.runtime_config().heartbeat(false);
+    /// Stops leading this term, and sends no more appends, so that the voters' promises run out.
+    ///
+    /// The lease does not come back if the transfer fails, because the successor may yet get the request to stand.
+    pub(crate) fn resign(&self, term: u64) {
+        self.0.give_up_lease(term);
+        self.0.lease.fall_silent(term, Instant::now() + self.0.patience * 2);
+        self.0.set_term(None, false);
     }
 }
 
 impl Drop for Transferring<'_> {
     fn drop(&mut self) {
-        self.0.raft.runtime_config().heartbeat(true);
         self.0.transferring.store(false, Ordering::Release);
     }
 }

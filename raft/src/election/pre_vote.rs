@@ -69,8 +69,8 @@ impl PreVote {
             }
             let is_only_voter = voter_sets.iter().all(|voters| voters.len() == 1);
             if let Some(heard) = self.contact.last_followed().filter(|heard| *heard > silent_since) {
-                // A replica to which leadership is transferred is told to stand after the minimum. The heartbeat more
-                // lets it come first.
+                // A replica to which leadership is transferred is told to stand after the minimum at the latest. The
+                // heartbeat more lets it come first.
                 let least = self.timings.election_min + self.timings.heartbeat;
                 (silent_since, timeout) = (heard, random_between(least, self.timings.election_max));
             }
@@ -155,7 +155,7 @@ impl PreVote {
 
     /// Why this replica would not vote for one whose log ends with this entry; `None` if it would.
     pub(crate) fn refusal(&self, last_log: Option<LogId>) -> Option<&'static str> {
-        if self.leadership.term().is_some() && !self.leadership.is_transferring() {
+        if self.leadership.term().is_some() {
             return Some("it leads, and a quorum follows it");
         }
         let heard = self.contact.last_followed();
@@ -172,9 +172,10 @@ impl PreVote {
     ///
     /// openraft 0.9.25 keeps that promise while the vote for the leader is a committed one (`Engine::handle_vote_req`).
     /// After a start it has forgotten the promise, because `LogStore::read_vote` returns no vote as committed. So this
-    /// replica refuses every vote until the promise must have run out.
+    /// replica refuses every vote until the promise must have run out. A replica that transfers leadership has
+    /// been elected since, so that leader's lease is over.
     pub(crate) fn has_just_started(&self) -> bool {
-        self.was_in_group && self.started.elapsed() < self.timings.election_max
+        self.was_in_group && self.started.elapsed() < self.timings.election_max && !self.leadership.is_transferring()
     }
 }
 

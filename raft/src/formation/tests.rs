@@ -224,3 +224,17 @@ fn an_invitation_for_another_replica_is_refused() {
     assert_eq!(Group::load(&config.data_dir).expect("the file is sound"), None);
     passive.crash();
 }
+
+#[test]
+fn a_first_member_that_is_added_to_a_group_stops_forming_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = start(configs(dir.path()).remove(0));
+    let route = Some(pb::Route { cluster: 7, target: first.replica.node() });
+    let request = pb::JoinRequest { token: String::new(), route, members: Vec::new() };
+    first.runtime.block_on(async {
+        let forming = tokio::spawn(run(first.replica.clone(), None));
+        join(&first.replica, &request).await.expect("it is empty");
+        tokio::time::timeout(Duration::from_secs(30), forming).await.expect("the formation ends").expect("no panic");
+    });
+    first.crash();
+}

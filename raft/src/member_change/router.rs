@@ -26,11 +26,16 @@ impl ChangeRouter {
     /// Has the leader make a change. If a leader steps down or does not answer, the change is repeated until the
     /// deadline, which is harmless for every change.
     pub(crate) async fn change(&self, change: &MemberChange, deadline: Instant) -> Result<(), MemberError> {
-        // If the leader does not know a member that is to be removed, an attempt whose answer was lost has removed it.
-        let is_known = matches!(change, MemberChange::Remove(name) if !self.members.named(name).is_empty());
-        let answered = |answer| match answer {
-            Err(MemberError::Unknown { .. }) if is_known => Ok(()),
-            answer => answer,
+        // An attempt whose answer was lost may have made the change. The next one then finds nobody to remove or replace.
+        let leaving = match change {
+            MemberChange::Remove(name) | MemberChange::Replace(name, _) => self.members.named(name),
+            _ => Vec::new(),
+        };
+        let has_left = || leaving.iter().any(|(node, ..)| self.members.get(*node).is_none());
+        let answered = |answer| match (change, answer) {
+            (MemberChange::Remove(_), Err(MemberError::Unknown { .. })) if !leaving.is_empty() => Ok(()),
+            (MemberChange::Replace(..), Err(MemberError::Refused { .. })) if has_left() => Ok(()),
+            (_, answer) => answer,
         };
         // The next leader would transfer its own leadership.
         let is_transfer = matches!(change, MemberChange::Transfer(_));

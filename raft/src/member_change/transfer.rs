@@ -1,9 +1,12 @@
 //! Transfers leadership to another voter.
 //!
-//! openraft 0.9.25 has no such call. The voters have promised this leader not to vote for another within the minimum
-//! election timeout after its last heartbeat. So the leader stops its heartbeats, waits for that long, and asks the
-//! other replica to stand for election.
+//! openraft 0.9.25 has no such call. So the leader gives up its lease, falls silent, and asks its successor to stand for
+//! election. The other voters have promised this leader not to vote for another within the minimum election timeout
+//! after its last heartbeat (`Engine::handle_vote_req`). Of three voters, the leader and its successor are a quorum, and
+//! the successor is elected at once. A larger group waits until the promises have run out.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,9 +16,13 @@ use super::change::{late, refused};
 use crate::election::Leadership;
 use crate::error::MemberError;
 use crate::members::{Members, matched};
-use crate::peer::Peers;
+use crate::peer::{Peers, wire};
 use crate::proposal::GroupCommit;
+use crate::survey::Survey;
 use crate::types::{Member, NodeId, Raft};
+
+/// By this much a wait is longer than the promise that it has to outlast.
+const MARGIN: Duration = Duration::from_millis(10);
 
 /// Transfers leadership from this replica to another voter.
 pub(crate) struct LeadershipTransfer {
@@ -25,19 +32,30 @@ pub(crate) struct LeadershipTransfer {
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) peers: Peers,
+    pub(crate) survey: Survey,
     /// The minimum election timeout.
     pub(crate) election_min: Duration,
 }
 
 impl LeadershipTransfer {
-    /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced. This replica takes
-    /// no proposals and no reads until it is done or has failed.
+    /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced. If the successor
+    /// fails after this replica has resigned, the group elects a leader as it does after a crash.
     pub(crate) async fn run(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
-        let Some((node, member)) = self.successor(to)? else {
-            return refused("there is no other voter");
-        };
+        let (node, member) = self.successor(to, deadline).await?;
         if node == self.node {
             return Ok(());
+        }
+        let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await;
+        let (vote, elected) = state.or_else(|error| late(error.to_string()))?;
+        let both = BTreeSet::from([self.node, node]);
+        let are_quorum =
+            self.members.voter_sets().iter().all(|voters| voters.intersection(&both).count() > voters.len() / 2);
+        let promise = self.election_min + MARGIN;
+        // A new leader has made the same promise to itself. It serves on until that has run out.
+        if let Some(free) = elected.map(|elected| elected + promise).filter(|_| are_quorum)
+            && tokio::time::timeout_at(deadline.into(), tokio::time::sleep_until(free)).await.is_err()
+        {
+            return late("the leader has only just been elected");
         }
         let Some(transferring) = self.leadership.begin_transfer() else {
             return refused("leadership is being transferred already");
@@ -51,12 +69,17 @@ impl LeadershipTransfer {
         if !matches!(tokio::time::timeout_at(deadline.into(), caught_up).await, Ok(Ok(_))) {
             return late(format!("{} is not up to date", member.name));
         }
-        transferring.pause_heartbeats();
-        let promised = self.election_min + Duration::from_millis(10);
-        tokio::time::sleep_until(deadline.min(Instant::now() + promised).into()).await;
+        if self.leadership.term() != Some(vote.leader_id.term) {
+            return late("this replica no longer leads");
+        }
+        tracing::info!(to = member.name, "transferring leadership");
+        transferring.resign(vote.leader_id.term);
         let elected = async {
+            if !are_quorum {
+                tokio::time::sleep(promise).await;
+            }
             let mut client = self.peers.messages(&member.address).map_err(|status| status.to_string())?;
-            let request = pb::ElectRequest { route: Some(self.peers.route(node)) };
+            let request = pb::ElectRequest { route: Some(self.peers.route(node)), resigned: Some(wire::ballot(&vote)) };
             client.elect(request).await.map_err(|status| status.message().to_owned())?;
             let over = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|leader| leader != metrics.id));
             over.await.map(drop).map_err(|error| error.to_string())
@@ -68,22 +91,30 @@ impl LeadershipTransfer {
         }
     }
 
-    fn successor(&self, to: Option<&str>) -> Result<Option<(NodeId, Member)>, MemberError> {
+    /// The first of the candidates that answers. In an idle group, the log of a voter that is down is as long as any.
+    async fn successor(&self, to: Option<&str>, deadline: Instant) -> Result<(NodeId, Member), MemberError> {
+        let mut silent = Vec::new();
+        for node in self.candidates(to)? {
+            let Some(member) = self.members.get(node) else { continue };
+            let timeout = (self.election_min * 2).min(deadline.saturating_duration_since(Instant::now()) / 2);
+            if node == self.node || self.survey.ask(node, &member, timeout).await.is_some() {
+                return Ok((node, member));
+            }
+            silent.push(format!("{} does not answer", member.name));
+        }
+        refused(if silent.is_empty() { "there is no other voter".to_owned() } else { silent.join(", ") })
+    }
+
+    /// The voter of this name, or else all other voters with the most advanced one first.
+    fn candidates(&self, to: Option<&str>) -> Result<Vec<NodeId>, MemberError> {
         if let Some(name) = to {
             let (node, voter) = self.members.one_named(name)?;
-            if !voter {
-                return refused(format!("{name} does not vote"));
-            }
-            return Ok(self.members.get(node).map(|member| (node, member)));
+            return if voter { Ok(vec![node]) } else { refused(format!("{name} does not vote")) };
         }
-        let voters = self.members.voters();
-        let best = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
-            let others = metrics.replication.iter().flatten();
-            let others = others.filter(|(node, _)| voters.contains(node) && **node != self.node);
-            others.max_by_key(|(_, matched)| **matched).map(|(node, _)| *node)
-        };
-        Ok(best.and_then(|node| Some((node, self.members.get(node)?))))
+        let mut others: Vec<_> = self.members.next_voters().into_iter().filter(|node| *node != self.node).collect();
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        others.sort_by_key(|node| Reverse(matched(&metrics, *node)));
+        Ok(others)
     }
 }

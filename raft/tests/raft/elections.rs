@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_raft::{NodeConfig, ProposeError, Role};
+use holdfast_raft::{MemberError, NodeConfig, Phase, ProposeError, Role};
 use holdfast_statemachine::command::{Kubelet, PutNode};
 use holdfast_statemachine::{Action, Command, Source};
 
@@ -87,6 +87,9 @@ fn large_node(name: &str) -> Command {
         PutNode { name: name.into(), uid: name.into(), labels, ready: true, capacity: None, kubelet: Kubelet::Ready };
     Command { source: Source::Api, only_in_term: None, action: Action::PutNode(put) }
 }
+
+/// Bytes a second that are enough for heartbeats. The snapshot of [`behind_a_slow_link`] then takes most of a minute.
+pub const TRICKLE: u64 = 8_000;
 
 /// A group with a follower that is down and needs a snapshot, over a link that needs three election timeouts for it.
 pub async fn behind_a_slow_link() -> (Cluster, String, String) {
@@ -183,22 +186,40 @@ async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
 /// The caller of a leadership transfer goes away before it is done. The leader leads on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leadership_transfer_that_is_given_up_ends() {
-    let mut cluster = Cluster::formed(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    cluster.kill(&follower);
+    let (mut cluster, leader, follower) = behind_a_slow_link().await;
+    cluster.links[&follower].0.slow(TRICKLE);
+    cluster.start(&follower).await;
+    cluster.wait_phase(&follower, |phase| *phase == Phase::Member).await;
     let node = cluster.node(&leader).clone();
-    node.propose(vec![put_node("n")], soon()).await.expect("two of three are a quorum");
-    // The transfer waits for a replica that is down to catch up.
+    // The transfer waits for the follower to catch up.
     let asking = tokio::spawn({
         let (node, follower) = (node.clone(), follower.clone());
         async move { node.transfer_leadership(Some(&follower), soon()).await }
     });
     let give_up = soon();
     // The leader takes no proposals during the transfer.
-    let taken = async || node.propose(vec![put_node("n")], Instant::now() + Duration::from_millis(200)).await.is_ok();
+    let taken = async || node.propose_here(vec![put_node("n")], soon()).await.is_ok();
     while taken().await {
         assert!(Instant::now() < give_up && !asking.is_finished(), "the transfer begins");
     }
     asking.abort();
     node.propose(vec![put_node("m")], soon()).await.expect("the leader leads on");
+}
+
+/// In an idle group, a voter that is down has as long a log as any other.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_is_not_transferred_to_a_voter_that_is_down() {
+    for which in 0..2 {
+        let mut cluster = Cluster::formed(3).await;
+        cluster.agree().await;
+        let leader = cluster.leader().await;
+        let mut others: Vec<String> = cluster.replicas.keys().filter(|name| **name != leader).cloned().collect();
+        others.sort_by_key(|name| cluster.node(name).id());
+        let down = others.remove(which);
+        cluster.replicas.remove(&down).expect("it is running").shutdown().await;
+        let refused = cluster.node(&leader).transfer_leadership(Some(&down), soon()).await;
+        assert_eq!(refused, Err(MemberError::Refused { why: format!("{down} does not answer") }));
+        cluster.node(&leader).transfer_leadership(None, soon()).await.expect("the other voter takes over");
+        assert_eq!(cluster.leader().await, others[0]);
+    }
 }

@@ -278,3 +278,21 @@ async fn a_broken_snapshot_is_replaced_when_it_is_refused() {
     let all = fs::read_dir(&snapshots).expect("the path exists").map(|file| file.expect("the path exists").path());
     assert_eq!(all.filter(|path| is_bad(path)).count(), 1, "the broken snapshot is kept for an investigation");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_waits_for_room() {
+    static FREE: AtomicU64 = AtomicU64::new(100);
+    let cluster = Cluster::formed_tuned(3, |config| {
+        eager_snapshots(config);
+        config.disk_watermark = 400;
+        if config.name == "c" {
+            config.free_space = FreeSpace::new(|_| Ok(FREE.load(Ordering::Acquire)));
+        }
+    })
+    .await;
+    propose(cluster.node("a"), 0, 200).await;
+    wait_purged(cluster.node("a"), 10).await;
+    assert_eq!(cluster.node("c").status().await.snapshot, None);
+    FREE.store(1 << 30, Ordering::Release);
+    wait_purged(cluster.node("c"), 10).await;
+}

@@ -1,11 +1,11 @@
 //! Formation, and changes of the members.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_raft::{MemberError, Phase, ProposeError};
 
 use crate::cluster::{Cluster, free_address, put_node, soon, wipe};
-use crate::elections::behind_a_slow_link;
+use crate::elections::{TRICKLE, behind_a_slow_link};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_waits_for_all_its_founders() {
@@ -88,10 +88,11 @@ async fn a_learner_that_is_behind_is_not_promoted() {
     let node = cluster.node(&leader).clone();
     node.remove(&name, soon()).await.expect("the others are a quorum");
     wipe(&cluster.data_dir(&name));
+    cluster.links[&name].0.slow(TRICKLE);
     cluster.start(&name).await;
     let address = cluster.config(&name).address;
     node.add_learner(&name, &address, soon()).await.expect("the learner is added");
-    let refused = node.promote(&name, Instant::now() + cluster.config(&name).timings.election_max).await;
+    let refused = node.promote(&name, Instant::now() + Duration::from_secs(8)).await;
     let last = node.status().await.last_log.expect("there is a log");
     let why = format!("{name} has the log up to entry 0 of {last}");
     assert!(matches!(&refused, Err(MemberError::Refused { why: told }) if told.contains(&why)), "{refused:?}");
@@ -128,4 +129,31 @@ async fn a_group_grows_and_shrinks() {
     cluster.kill("a");
     cluster.node("b").propose(vec![put_node("m")], soon()).await.expect("two replicas go on");
     assert_eq!(cluster.node("b").members().await.len(), 2);
+}
+
+/// A replacement may wait for long. It does not undo a change of the voters that is made meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_is_added_during_a_replacement_stays() {
+    let (mut cluster, leader, name) = behind_a_slow_link().await;
+    let node = cluster.node(&leader).clone();
+    wipe(&cluster.data_dir(&name));
+    cluster.links[&name].0.slow(TRICKLE);
+    cluster.start(&name).await;
+    let address = free_address();
+    cluster.members.push(("d".to_owned(), address.clone()));
+    cluster.start("d").await;
+    let meanwhile = async {
+        let give_up = soon();
+        while node.members().await.len() < 4 {
+            assert!(Instant::now() < give_up, "the replacement begins");
+            tokio::task::yield_now().await;
+        }
+        node.add_learner("d", &address, soon()).await.expect("the learner is added");
+        node.promote("d", soon()).await.expect("the learner is promoted");
+        cluster.links[&name].0.slow(0);
+    };
+    let (replaced, ()) = tokio::join!(node.replace(&name, None, soon()), meanwhile);
+    replaced.expect("the member is replaced");
+    let voters: Vec<_> = node.members().await.into_iter().filter(|it| it.voter).map(|it| it.id.name).collect();
+    assert_eq!(voters, ["a", "b", "c", "d"]);
 }

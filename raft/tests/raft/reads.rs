@@ -59,3 +59,28 @@ async fn a_follower_knows_how_old_it_is() {
         tokio::task::yield_now().await;
     }
 }
+
+/// While a reader holds the ledger, no entry is applied. The replica's only thread goes on all the same, and is elected.
+/// It does not take its ledger for fresh then.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_that_has_not_applied_everything_knows_that_it_is_behind() {
+    let cluster = Cluster::formed(3).await;
+    cluster.agree().await;
+    let (leader, name) = (cluster.node(&cluster.leader().await), cluster.follower().await);
+    let successor = cluster.node(&name).clone();
+    let (holds, is_held) = tokio::sync::oneshot::channel();
+    let (_release, released) = std::sync::mpsc::channel::<()>();
+    std::thread::spawn(move || successor.read(|_| (holds.send(()), released.recv())));
+    is_held.await.expect("the reader runs");
+    leader.propose(vec![put_node("n")], soon()).await.expect("the proposal is applied");
+    let acknowledged = Instant::now();
+    let before = leader.applied_index();
+    leader.transfer_leadership(Some(&name), soon()).await.expect("leadership is transferred");
+    let give_up = soon();
+    while leader.applied_index() == before {
+        assert!(Instant::now() < give_up, "the successor commits an entry");
+        tokio::task::yield_now().await;
+    }
+    let (least, told) = (acknowledged.elapsed(), cluster.node(&name).staleness());
+    assert!(told.is_none_or(|told| told >= least), "{told:?}, and it lacks a write of {least:?} ago");
+}

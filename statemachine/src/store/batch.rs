@@ -91,6 +91,7 @@ impl<'a> StagedBatch<'a> {
         for view in &mut views {
             view.note(&self.old);
         }
+        // After a crash, sled 0.34.7 has a batch whole or not at all (`Tree::apply_batch`).
         self.disk.tree.apply_batch(self.batch)?;
         Ok(())
     }

@@ -176,7 +176,7 @@ impl Disk {
         })
     }
 
-    /// Reads the history and its index. sled checks every page that it reads.
+    /// Reads the history and its index. sled 0.34.7 checks every page that it reads (`logger::read_message`).
     pub(super) fn read_history(&self) -> Result<(), StoreError> {
         guard(|| self.tree.range([CHANGES]..[INDEX + 1]).try_for_each(|item| Ok(item.map(drop)?)))
     }
@@ -251,7 +251,7 @@ pub(super) fn patiently<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -
     attempt()
 }
 
-/// sled has no error of its own for a database that is locked.
+/// sled 0.34.7 has no error of its own for a database that is locked (`Config::try_lock`).
 fn in_use_or(path: &Path, error: sled::Error) -> StoreError {
     match &error {
         sled::Error::Io(io) if io.to_string().contains("could not acquire lock") => {

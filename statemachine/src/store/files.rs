@@ -12,13 +12,15 @@ use super::disk::Disk;
 use super::error::StoreError;
 use super::kind_digests::KindDigests;
 use super::locks::{exclusive, lock, shared};
-use super::open::remove;
+use super::open::{is_damage, remove};
 use crate::kinds::KINDS;
 
 /// The copy. [`Store::open`] removes one that a crash has left, because no store is ever in the database of this number.
 const COPY: &str = "rows-0";
 /// sled's cache for a copy, which is read once.
 const CACHE_BYTES: u64 = 4 << 20;
+/// The name of the history among the kinds of rows.
+const HISTORY: &str = "History";
 
 impl Store {
     /// Reads everything back from disk and compares it with what was written. The error is [`StoreError::Rotten`] if
@@ -46,7 +48,7 @@ impl Store {
             copy_files(disk.path(), copy)?;
             writer.kinds.clone()
         };
-        let kinds = differing(copy, &written);
+        let kinds = differing(copy, &written)?;
         if kinds.is_empty() { Ok(()) } else { Err(StoreError::Rotten { kinds }) }
     }
 
@@ -69,16 +71,29 @@ impl Store {
     }
 }
 
-/// The kinds of rows in a database that are not as they were written, or cannot be read. All, if it does not open.
-fn differing(path: &Path, written: &KindDigests) -> Vec<&'static str> {
-    let disk = Disk::open(path, CACHE_BYTES);
-    let disk = disk.inspect_err(|error| tracing::debug!(%error, "a copy of the store does not open")).ok();
-    let is_written = |tag| disk.as_ref().and_then(|disk| disk.digest_of_kind(tag).ok()) == Some(written.of(tag));
-    let mut kinds: Vec<_> = KINDS.iter().filter(|kind| !is_written(kind.tag)).map(|kind| kind.name).collect();
-    if disk.as_ref().is_none_or(|disk| disk.read_history().is_err()) {
-        kinds.push("History");
+/// The kinds of rows in a database that are not as they were written, or are damaged. All, if it is too damaged to open.
+fn differing(path: &Path, written: &KindDigests) -> Result<Vec<&'static str>, StoreError> {
+    let Some(disk) = unless_damaged(Disk::open(path, CACHE_BYTES))? else {
+        return Ok(KINDS.iter().map(|kind| kind.name).chain([HISTORY]).collect());
+    };
+    let mut kinds = Vec::new();
+    for kind in KINDS {
+        if unless_damaged(disk.digest_of_kind(kind.tag))? != Some(written.of(kind.tag)) {
+            kinds.push(kind.name);
+        }
     }
-    kinds
+    if unless_damaged(disk.read_history())?.is_none() {
+        kinds.push(HISTORY);
+    }
+    Ok(kinds)
+}
+
+/// `None` if the data is damaged. A full disk or too many open files say nothing about the data, and stay errors.
+fn unless_damaged<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match read {
+        Err(error) if is_damage(&error) => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 /// Has the operating system read these files from disk when they are next read.
@@ -109,4 +124,16 @@ fn copy_files(from: &Path, to: &Path) -> Result<(), StoreError> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_the_system_does_not_open_is_not_taken_for_damaged() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let found = differing(&file.path().join("below-a-file"), &KindDigests::default());
+        assert!(found.is_err(), "{found:?}");
+    }
 }

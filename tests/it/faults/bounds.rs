@@ -226,7 +226,8 @@ async fn connections_do_not_use_up_the_open_files() {
     let _alone = serial().await;
     let dir = tempfile::tempdir().expect("a temporary directory");
     let few = dir.path().join("few-files");
-    let script = format!("#!/bin/sh\nulimit -n 128\nexec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_holdfast"));
+    let script =
+        format!("#!/bin/sh\nulimit -n 128\nulimit -S -n 64\nexec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_holdfast"));
     std::fs::write(&few, script).expect("writes");
     std::fs::set_permissions(&few, std::fs::Permissions::from_mode(0o755)).expect("it is ours");
     let mut group = Group::new(3, &[]);
@@ -237,7 +238,7 @@ async fn connections_do_not_use_up_the_open_files() {
     client.propose_repeatedly(propose([put_pool("pods", "10.0.0.0/24")])).await.expect("a group that is formed");
 
     let of_one = hold_open(Ipv4Addr::new(127, 9, 9, 1), &to, 40).await;
-    assert_eq!(of_one.len(), 16, "a quarter of half of its files");
+    assert_eq!(of_one.len(), 16, "a quarter of half of its hard limit, to which it has raised the soft one");
     let other = group.client_of(0).propose(propose([grant("a", "pods", None)])).await;
     assert!(only(other.expect("another address has its own share")).is_ok());
     let mut all = of_one;

@@ -34,10 +34,10 @@ async fn voters(group: &Group, numbers: impl IntoIterator<Item = usize>) {
 async fn assert_removed(group: &mut Group, number: usize) {
     let name = group.replicas[number].name.clone();
     for start in 0..2 {
+        let said = group.log(number).len();
         if start == 1 {
             group.start(number);
         }
-        let said = group.log(number).len();
         let ended = group.ended(number).await;
         let log = group.log(number);
         let said = if start == 0 { &log[..] } else { &log[said..] };

@@ -82,6 +82,8 @@ pub enum Peers {
     OneFollows,
     /// Number 4 lacks the entries before every append, and never answers to a snapshot.
     Lack,
+    /// Number 4 accepts none of the entries from the beginning of the log, and calls that a partial success.
+    TakeNothing,
     /// They never answer.
     Hang,
     Unreachable,
@@ -315,10 +317,15 @@ impl RaftNetwork<TypeConfig> for Peer {
         let peers = *self.shared.peers.borrow();
         match peers {
             Peers::OneFollows if self.target == 2 => Ok(AppendEntriesResponse::Success),
-            Peers::Lack | Peers::FailSnapshots if self.target == 4 && request.prev_log_id.is_some() => {
+            Peers::Lack | Peers::FailSnapshots | Peers::TakeNothing
+                if self.target == 4 && request.prev_log_id.is_some() =>
+            {
                 Ok(AppendEntriesResponse::Conflict)
             }
-            Peers::Follow | Peers::Lack | Peers::FailSnapshots => Ok(AppendEntriesResponse::Success),
+            Peers::TakeNothing if self.target == 4 => Ok(AppendEntriesResponse::PartialSuccess(None)),
+            Peers::Follow | Peers::Lack | Peers::FailSnapshots | Peers::TakeNothing => {
+                Ok(AppendEntriesResponse::Success)
+            }
             Peers::Hang | Peers::OneFollows => pending().await,
             Peers::Unreachable => {
                 Err(RPCError::Unreachable(Unreachable::new(&io::Error::other("no route to the peer"))))
@@ -348,7 +355,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             Peers::FailSnapshots => {
                 Err(StreamingError::Network(NetworkError::new(&io::Error::other("the connection broke"))))
             }
-            Peers::Follow => Ok(SnapshotResponse::new(vote)),
+            Peers::Follow | Peers::TakeNothing => Ok(SnapshotResponse::new(vote)),
         }
     }
 
@@ -404,10 +411,10 @@ pub async fn reaches(raft: &Raft<TypeConfig>, what: &str, is_there: impl FnMut(&
     there.unwrap_or_else(|| panic!("{what}: {:?}", raft.metrics().borrow()))
 }
 
-/// Whether the metrics do not satisfy a condition within ten election timeouts.
+/// Whether openraft runs for ten election timeouts, and its metrics do not satisfy a condition meanwhile.
 pub async fn never_reaches(raft: &Raft<TypeConfig>, is_there: impl FnMut(&Metrics) -> bool) -> bool {
     let mut metrics = raft.metrics();
-    !matches!(tokio::time::timeout(ELECTION * 10, metrics.wait_for(is_there)).await, Ok(Ok(_)))
+    tokio::time::timeout(ELECTION * 10, metrics.wait_for(is_there)).await.is_err()
 }
 
 pub fn id(term: u64, index: u64) -> LogId<u64> {

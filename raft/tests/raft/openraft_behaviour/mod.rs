@@ -311,6 +311,36 @@ async fn a_ledger_behind_its_snapshot_is_left_behind() {
     raft.shutdown().await.expect("openraft stops");
     shared.ledger().applied = None;
     let raft = start(&shared, config()).await;
-    assert!(never_reaches(&raft, |metrics| metrics.last_applied.is_some()).await);
+    never_reaches(&raft, |metrics| metrics.last_applied.is_some()).await;
     assert_eq!((shared.count(&Call::Install), shared.ledger().applied), (0, None));
+}
+
+/// A leader's heartbeats do not renew its promise to itself (`VoteHandler::update_vote`). So `LeadershipTransfer` gets
+/// its vote for the successor at once, and `PeerService` gives up the lease with every vote.
+#[tokio::test]
+async fn a_leader_that_is_followed_votes_for_another() {
+    let shared = Shared::new();
+    let raft = leader(&shared).await;
+    let term = raft.metrics().borrow().current_term;
+    let ask = || VoteRequest::new(Vote::new(term + 1, 3), Some(id(term, u64::MAX / 2)));
+    let give_up = soon();
+    while !raft.vote(ask()).await.expect("openraft is running").vote_granted {
+        assert!(Instant::now() < give_up, "its promise runs out");
+        write(&raft, 1).await;
+    }
+}
+
+/// `ReplicationHandler::update_matching` asserts that a partial success names an entry. So `PeerNetwork` never answers
+/// entries with the answer to an empty append from the beginning of the log.
+#[tokio::test]
+#[cfg_attr(not(debug_assertions), ignore = "it is a debug assertion")]
+async fn openraft_stops_at_a_partial_success_without_an_entry() {
+    let shared = Shared::new();
+    let raft = leader(&shared).await;
+    write(&raft, 1).await;
+    shared.peers.send_replace(Peers::TakeNothing);
+    drop(raft.add_learner(4, Member::default(), false).await);
+    let mut metrics = raft.metrics();
+    let stopped = metrics.wait_for(|metrics| metrics.running_state.is_err());
+    assert!(tokio::time::timeout_at(soon().into(), stopped).await.is_ok(), "openraft goes on");
 }
