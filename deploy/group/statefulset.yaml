@@ -89,6 +89,13 @@ spec:
               value: /etc/holdfast/roles/roles.yaml
             - name: HOLDFAST_LOG_FORMAT
               value: json
+            # With these, `holdfast member replace` works in the Pod.
+            - name: HOLDFAST_CERTIFICATE_AUTHORITY
+              value: $(HOLDFAST_TRUSTED_CA_FILE)
+            - name: HOLDFAST_CLIENT_CERTIFICATE
+              value: $(HOLDFAST_CERT_FILE)
+            - name: HOLDFAST_CLIENT_KEY
+              value: $(HOLDFAST_KEY_FILE)
           ports:
             - name: grpc
               containerPort: 7601

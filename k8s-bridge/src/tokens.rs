@@ -86,11 +86,16 @@ impl Tokens {
                 Ok(Some(user))
             }
             Ok(None) => {
-                self.known().remove(token);
+                self.forget(token);
                 Ok(None)
             }
             Err(why) => known.map(|known| Some(known.user)).ok_or(why),
         }
+    }
+
+    /// Makes the place of a token free for another.
+    pub fn forget(&self, token: &str) {
+        self.known().remove(token);
     }
 
     async fn review(&self, token: &str) -> Result<Option<TokenUser>, String> {
@@ -111,12 +116,11 @@ impl Tokens {
 
     fn remember(&self, token: &str, known: Known) {
         let mut all = self.known();
-        if all.len() >= KNOWN_MAX {
-            let now = Timestamp::now();
-            all.retain(|_, known| now < known.expires);
-        }
-        if all.len() < KNOWN_MAX {
-            all.insert(token.to_owned(), known);
+        all.insert(token.to_owned(), known);
+        if all.len() > KNOWN_MAX
+            && let Some(oldest) = all.iter().min_by_key(|(_, known)| known.asked).map(|(token, _)| token.clone())
+        {
+            all.remove(&oldest);
         }
     }
 
@@ -220,5 +224,19 @@ mod tests {
             assert!(tokens.user(&old).await.is_ok_and(|user| user.is_some()), "the API server decides");
         }
         assert_eq!(server.asked(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_token_takes_the_place_of_the_oldest() {
+        let server = Arc::new(Server::default());
+        let (tokens, token) = (server.tokens(), token(3_600));
+        server.say(Some(alice(AUDIENCE)));
+        for number in 0..=KNOWN_MAX {
+            tokens.user(&format!("{token}{number}")).await.expect("the API server answers");
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        server.say(None);
+        assert!(tokens.user(&format!("{token}{KNOWN_MAX}")).await.is_ok());
+        assert!(tokens.user(&format!("{token}0")).await.is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! The authority that issues the certificates, and its successor.
 //!
-//! An authority is replaced in two steps, so that no connection fails. First everybody learns to trust the next one.
-//! When all have read that, it issues all certificates anew, and the former one is trusted until it expires.
+//! An authority is replaced in three steps, so that no connection fails. First everybody learns to trust the next one.
+//! When all have read that, it issues all certificates anew. When all have read those, the former one is trusted no more.
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -18,7 +18,7 @@ const LIFE: Duration = Duration::days(3_650);
 const LIFE_OF_ISSUED: Duration = Duration::days(365);
 /// Clocks may differ by this much.
 const SKEW: Duration = Duration::minutes(10);
-/// How long everybody has to read that the next authority is trusted. Kubernetes needs up to two minutes to update the
+/// How long everybody has to read new certificates. Kubernetes needs up to two minutes to update the
 /// files of a Secret, and replicas look at them every two seconds.
 const SPREAD: Duration = Duration::hours(1);
 
@@ -77,23 +77,30 @@ impl Authority {
 
     /// Makes the authority, or takes the next step towards another one if that is due or asked for. Says what was done.
     ///
-    /// `is_trusted`: the files of everybody have the next authority. A run that was cut short may not have written them.
-    pub fn advance(&mut self, now: OffsetDateTime, replace: bool, is_trusted: bool) -> Result<Vec<String>, Failure> {
+    /// `all` are the files that everybody has. A run that was cut short may have written only some of them.
+    pub fn advance(&mut self, now: OffsetDateTime, replace: bool, all: &[&Files]) -> Result<Vec<String>, Failure> {
         let mut said = Vec::new();
-        if self.former.as_deref().and_then(Issued::read).is_some_and(|former| former.until < now) {
-            self.former = None;
-            said.push(format!("{AUTHORITY}: the former authority has expired, and is trusted no more"));
-        }
         let Some(current) = &self.current else {
             self.current = Some(Pair::new_authority(now)?);
             said.push(format!("{AUTHORITY}: made"));
             return Ok(said);
         };
+        let key = current.issued()?.key;
+        let is_reissued = |files: &&Files| {
+            let issued = files.get(CERTIFICATE).and_then(|pem| Issued::read(pem));
+            issued.is_some_and(|issued| issued.authority == key && has_spread(&issued, now))
+        };
+        if all.iter().all(is_reissued) && self.former.take().is_some() {
+            said.push(format!("{AUTHORITY}: the former authority is trusted no more"));
+        }
         if let Some(next) = &self.next {
-            if is_trusted && next.issued()?.from + SKEW + SPREAD <= now {
+            let trusts = |files: &&Files| files.get(AUTHORITIES).is_some_and(|it| it.contains(next.certificate.trim()));
+            if all.iter().all(trusts) && has_spread(&next.issued()?, now) {
                 let former = std::mem::replace(&mut self.current, self.next.take());
                 self.former = former.map(|former| former.certificate);
-                said.push(format!("{AUTHORITY}: replaced; all certificates are issued anew"));
+                said.push(format!(
+                    "{AUTHORITY}: replaced; run this again in an hour or later to distrust the former one"
+                ));
             }
         } else if replace || current.issued()?.is_due(now) {
             self.next = Some(Pair::new_authority(now)?);
@@ -102,12 +109,6 @@ impl Authority {
             ));
         }
         Ok(said)
-    }
-
-    /// Whether somebody's files have the next authority, if there is one.
-    pub fn next_is_in(&self, files: &Files) -> bool {
-        let trusted = files.get(AUTHORITIES).map(String::as_str).unwrap_or_default();
-        self.next.as_ref().is_none_or(|next| trusted.contains(next.certificate.trim()))
     }
 
     /// Everything that the store keeps of it.
@@ -146,7 +147,7 @@ impl Authority {
             None => "made",
             Some(issued) if issued.is_due(now) => "renewed",
             Some(issued) if issued.authority != current.issued()?.key => "issued by the new authority",
-            Some(issued) if issued.hosts != hosts || issued.organizations != wanted.organizations => {
+            Some(issued) if issued.hosts != hosts || issued.organizations != [wanted.organization.as_str()] => {
                 "made anew, because it is to name others"
             }
             Some(_) => {
@@ -162,15 +163,18 @@ impl Authority {
     }
 }
 
+/// Whether everybody has had the time to read a certificate.
+fn has_spread(issued: &Issued, now: OffsetDateTime) -> bool {
+    issued.from + SKEW + SPREAD <= now
+}
+
 fn issue(authority: &Pair, wanted: &Wanted, hosts: Vec<String>, now: OffsetDateTime) -> Result<Files, Failure> {
     let failed = |error| failed(&wanted.name)(error);
     let is_replica = !hosts.is_empty();
     let mut params = CertificateParams::new(hosts).map_err(failed)?;
     (params.not_before, params.not_after) = (now - SKEW, now + LIFE_OF_ISSUED);
     params.distinguished_name.push(DnType::CommonName, wanted.name.as_str());
-    for organization in &wanted.organizations {
-        params.distinguished_name.push(DnType::OrganizationName, organization.as_str());
-    }
+    params.distinguished_name.push(DnType::OrganizationName, wanted.organization.as_str());
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -200,7 +204,7 @@ mod tests {
     fn a_certificate_is_renewed_when_two_thirds_of_its_life_are_over() {
         let now = OffsetDateTime::now_utc();
         let mut authority = Authority::of(None).expect("nothing is there");
-        assert_eq!(authority.advance(now, false, true).expect("is made").len(), 1);
+        assert_eq!(authority.advance(now, false, &[]).expect("is made").len(), 1);
         let (files, why) = renewed(&authority, None, now).expect("there is none");
         assert_eq!(why, "made");
         assert_eq!(renewed(&authority, Some(&files), now + Duration::days(240)), None);
@@ -212,27 +216,30 @@ mod tests {
     }
 
     #[test]
-    fn the_next_authority_is_trusted_before_it_issues_anything_and_the_former_one_afterwards() {
+    fn the_next_authority_is_trusted_before_it_issues_anything_and_the_former_one_until_nobody_needs_it() {
         let now = OffsetDateTime::now_utc();
         let mut authority = Authority::of(None).expect("nothing is there");
-        authority.advance(now, false, true).expect("is made");
+        authority.advance(now, false, &[]).expect("is made");
         let (first, _) = renewed(&authority, None, now).expect("there is none");
-        authority.advance(now, true, true).expect("the next is made");
+        authority.advance(now, true, &[]).expect("the next is made");
         let (second, why) = renewed(&authority, Some(&first), now).expect("it trusts another");
         assert_eq!((why, &second[CERTIFICATE]), ("trusts other authorities", &first[CERTIFICATE]));
         // Everything is read from the store in each run.
         let mut authority = Authority::of(Some(authority.files())).expect("can be read");
-        assert_eq!(authority.advance(now, true, true).expect("it is too early"), Vec::<String>::new());
-        assert!(authority.next_is_in(&second) && !authority.next_is_in(&first));
+        assert_eq!(authority.advance(now, true, &[]).expect("it is too early"), Vec::<String>::new());
         assert_eq!(
-            authority.advance(now + SPREAD, false, false).expect("somebody does not trust it"),
+            authority.advance(now + SPREAD, false, &[&first, &second]).expect("somebody does not trust it"),
             Vec::<String>::new()
         );
-        authority.advance(now + SPREAD, false, true).expect("it is time");
+        authority.advance(now + SPREAD, false, &[&second]).expect("it is time");
         let (third, why) = renewed(&authority, Some(&second), now + SPREAD).expect("the authority is another");
         assert_eq!(why, "issued by the new authority");
         assert!(third[AUTHORITIES].contains(first[AUTHORITIES].trim()), "the former one is trusted");
-        authority.advance(now + LIFE + Duration::days(1), false, true).expect("it has expired");
+        for (hours, all) in [(1, [&third, &third]), (2, [&third, &second])] {
+            let said = authority.advance(now + SPREAD * hours, false, &all).expect("somebody needs the former one");
+            assert_eq!(said, Vec::<String>::new());
+        }
+        authority.advance(now + SPREAD * 2, false, &[&third]).expect("nobody needs the former one");
         assert!(!authority.trusted().contains(first[AUTHORITIES].trim()));
     }
 }

@@ -28,8 +28,8 @@ pub const CLUSTER_TOKEN: (&str, &str) = ("cluster-token", "token");
 pub struct Wanted {
     /// Its name in the store, which is also the user that it names.
     pub name: String,
-    /// The organizations that it names.
-    pub organizations: Vec<String>,
+    /// The organization that it names. rcgen 0.14 keeps only one (`DistinguishedName::push`).
+    pub organization: String,
     /// The names and addresses of its owner. A client has none.
     pub hosts: Vec<String>,
 }
@@ -37,27 +37,28 @@ pub struct Wanted {
 impl Wanted {
     /// Reads `NAME=HOST,...`.
     pub fn replica(text: &str) -> Result<Wanted, String> {
-        let (name, hosts) = pair(text, "HOST")?;
+        let (name, hosts) = pair(text, "HOST,...")?;
         // Probes and people on the same machine reach it by these.
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        Ok(Wanted { name, organizations: Vec::new(), hosts: hosts.into_iter().chain(local).collect() })
+        Ok(Wanted { name, organization: String::new(), hosts: hosts.into_iter().chain(local).collect() })
     }
 
-    /// Reads `NAME=ORGANIZATION,...`.
+    /// Reads `NAME=ORGANIZATION`.
     pub fn user(text: &str) -> Result<Wanted, String> {
         let (name, organizations) = pair(text, "ORGANIZATION")?;
-        Ok(Wanted { name, organizations, hosts: Vec::new() })
+        let [organization] = organizations.try_into().map_err(|_| "NAME=ORGANIZATION with one organization")?;
+        Ok(Wanted { name, organization, hosts: Vec::new() })
     }
 
     /// The same for another organization.
     pub fn of(mut self, organization: &str) -> Wanted {
-        self.organizations = vec![organization.to_owned()];
+        organization.clone_into(&mut self.organization);
         self
     }
 }
 
 fn pair(text: &str, what: &str) -> Result<(String, Vec<String>), String> {
-    let refused = || format!("NAME={what},... with a name of lower-case letters, digits and -");
+    let refused = || format!("NAME={what} with a name of lower-case letters, digits and -");
     let (name, values) = text.split_once('=').ok_or_else(refused)?;
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();

@@ -47,14 +47,14 @@ pub struct CertsArgs {
     /// A certificate for replicas, with the names and addresses at which they are reached
     #[arg(long = "replica", value_name = "NAME=HOST,...", required = true, value_parser = Wanted::replica)]
     replicas: Vec<Wanted>,
-    /// A certificate for a person or program, and the organizations that it names
-    #[arg(long = "user", value_name = "NAME=ORGANIZATION,...", default_value = "admin=holdfast:admins")]
+    /// A certificate for a person or program, and the organization that it names
+    #[arg(long = "user", value_name = "NAME=ORGANIZATION", default_value = "admin=holdfast:admins")]
     #[arg(value_parser = Wanted::user)]
     users: Vec<Wanted>,
     /// The organization that the certificates of replicas name
     #[arg(long, value_name = "NAME", default_value = "holdfast:replicas")]
     replica_organization: String,
-    /// Begin to replace the authority. The next run after an hour or more completes it
+    /// Begin to replace the authority. Two more runs complete it, each at least an hour after the one before
     #[arg(long)]
     rotate_authority: bool,
 }
@@ -74,9 +74,8 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
         let existing = store.read(&wanted.name).await?;
         all.push((wanted, existing));
     }
-    let is_trusted =
-        all.iter().filter_map(|(_, existing)| existing.files.as_ref()).all(|files| authority.next_is_in(files));
-    let mut said = authority.advance(now, args.rotate_authority, is_trusted)?;
+    let files: Vec<&Files> = all.iter().filter_map(|(_, existing)| existing.files.as_ref()).collect();
+    let mut said = authority.advance(now, args.rotate_authority, &files)?;
     // What replicas trust is written before the first certificate that needs it.
     store.write(AUTHORITY, authority.files(), &former).await?;
     store.publish(&authority.trusted()).await?;

@@ -8,14 +8,16 @@ use futures::stream::BoxStream;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1;
 use holdfast_api::v1::cluster_server::Cluster as Service;
-use holdfast_raft::{HeldBack, MemberChange, MemberStatus, Phase, Role, Status as ReplicaStatus, applied_index};
+use holdfast_raft::{
+    HeldBack, MemberChange, MemberError, MemberStatus, Phase, Role, Status as ReplicaStatus, applied_index,
+};
 use holdfast_statemachine::Store;
 use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
 
-use super::access::Caller;
+use super::access::{Audit, Caller};
 use super::deadline::deadline;
 use super::kubernetes::Kubernetes;
 use super::replica::Replica;
@@ -32,7 +34,7 @@ const CHECKS: usize = 1;
 /// The bytes of a snapshot in one message.
 const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 /// How long a replica may take to learn of a change of members that it was asked for.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const CATCH_UP: Duration = Duration::from_secs(10);
 /// A clock that differs by more from the ledger's is worth a warning, milliseconds.
 const SKEW_MAX_MS: u64 = 60_000;
 
@@ -49,27 +51,48 @@ impl<R: Replica> ClusterService<R> {
     pub fn new(replica: R, kubernetes: Option<Kubernetes>, credentials: Option<Arc<Credentials>>) -> ClusterService<R> {
         ClusterService { replica, kubernetes, credentials, checks: Arc::new(Semaphore::new(CHECKS)) }
     }
-}
 
-impl<R: Replica> ClusterService<R> {
-    /// Makes a change of the member of this name, and returns the members.
+    /// Makes a change, and returns the status of this replica after it.
     async fn change(
         &self,
-        done: &str,
-        name: String,
         change: MemberChange,
         metadata: &MetadataMap,
         extensions: &Extensions,
-    ) -> Result<Response<v1::MemberListResponse>, Status> {
-        let is_removed = matches!(change, MemberChange::Remove(_));
-        self.replica.change(change, deadline(metadata)).await.map_err(|error| status::member(&error))?;
-        Caller::of(extensions).audit(done, &format!("member {name}"), None);
-        // The leader has made the change, and this replica may not have it yet.
-        drop(self.replica.read_index(Instant::now() + CATCH_UP).await);
+    ) -> Result<ReplicaStatus, Status> {
+        let (call, name) = match &change {
+            MemberChange::AddLearner(name, _) => ("MemberAdd", Some(name)),
+            MemberChange::Promote(name) => ("MemberPromote", Some(name)),
+            MemberChange::Remove(name) => ("MemberRemove", Some(name)),
+            MemberChange::Update(name, _) => ("MemberUpdate", Some(name)),
+            MemberChange::Replace(name, _) => ("MemberReplace", Some(name)),
+            MemberChange::Transfer(name) => ("LeaderTransfer", name.as_ref()),
+        };
+        let object = name.map_or_else(|| "group".to_owned(), |name| format!("member {name}"));
+        let audit = Audit::begin(Caller::of(extensions), call, vec![object]);
+        let removed = name.filter(|_| matches!(change, MemberChange::Remove(_))).cloned();
+        let until = deadline(metadata);
+        if let Err(error) = self.replica.change(change, until).await {
+            if !matches!(error, MemberError::Deadline { .. } | MemberError::NotReady { .. }) {
+                audit.end(["refused"], None);
+            }
+            return Err(status::member(&error));
+        }
+        // The leader has made the change, and this replica may not have it yet. It never gets its own removal.
+        let is_removed = removed == Some(self.replica.status().await.name);
+        let patience = CATCH_UP.min(until.saturating_duration_since(Instant::now()) / 2);
+        let has_change = !is_removed && self.replica.read_index(Instant::now() + patience).await.is_ok();
         let mut status = self.replica.status().await;
-        // If this replica was removed, it never gets the change.
-        status.members.retain(|member| !is_removed || member.id.name != name);
-        Ok(Response::new(members(&status)))
+        audit.end(["done"], status.applied.filter(|_| has_change));
+        status.members.retain(|member| Some(&member.id.name) != removed.as_ref());
+        Ok(status)
+    }
+
+    /// Takes a snapshot, and returns the last log index in it.
+    async fn take_snapshot(&self, call: &'static str, caller: Caller, until: Instant) -> Result<u64, Status> {
+        let audit = Audit::begin(caller, call, vec!["ledger".to_owned()]);
+        let index = self.replica.snapshot(until).await.map_err(|error| status::member(&error))?;
+        audit.end(["done"], Some(index));
+        Ok(index)
     }
 }
 
@@ -288,7 +311,8 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         let (name, address) = (name(request.name)?, address(request.address)?);
-        self.change("added", name.clone(), MemberChange::AddLearner(name, address), &metadata, &extensions).await
+        let status = self.change(MemberChange::AddLearner(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
     }
 
     async fn member_promote(
@@ -297,7 +321,8 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         let name = name(request.name)?;
-        self.change("promoted", name.clone(), MemberChange::Promote(name), &metadata, &extensions).await
+        let status = self.change(MemberChange::Promote(name), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
     }
 
     async fn member_remove(
@@ -306,7 +331,8 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         let name = name(request.name)?;
-        self.change("removed", name.clone(), MemberChange::Remove(name), &metadata, &extensions).await
+        let status = self.change(MemberChange::Remove(name), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
     }
 
     async fn member_update(
@@ -315,7 +341,8 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<v1::MemberListResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
         let (name, address) = (name(request.name)?, address(request.address)?);
-        self.change("moved", name.clone(), MemberChange::Update(name, address), &metadata, &extensions).await
+        let status = self.change(MemberChange::Update(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
     }
 
     async fn member_replace(
@@ -325,7 +352,8 @@ impl<R: Replica> Service for ClusterService<R> {
         let (metadata, extensions, request) = request.into_parts();
         let name = name(request.name)?;
         let address = Some(request.address).filter(|address| !address.is_empty()).map(address).transpose()?;
-        self.change("replaced", name.clone(), MemberChange::Replace(name, address), &metadata, &extensions).await
+        let status = self.change(MemberChange::Replace(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
     }
 
     async fn leader_transfer(
@@ -335,16 +363,14 @@ impl<R: Replica> Service for ClusterService<R> {
         let (metadata, extensions, request) = request.into_parts();
         let to = wire::name_or_empty(request.to).within("to").map_err(status::invalid)?;
         let to = (!to.is_empty()).then(|| to.to_string());
-        let transferred = self.replica.change(MemberChange::Transfer(to), deadline(&metadata)).await;
-        transferred.map_err(|error| status::member(&error))?;
-        let leader = self.replica.status().await.leader.map(|leader| leader.name).unwrap_or_default();
-        Caller::of(&extensions).audit("made leader", &format!("member {leader}"), None);
+        let status = self.change(MemberChange::Transfer(to), &metadata, &extensions).await?;
+        let leader = status.leader.map(|leader| leader.name).unwrap_or_default();
         Ok(Response::new(v1::LeaderTransferResponse { leader }))
     }
 
     async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> Result<Response<v1::SnapshotResponse>, Status> {
-        let taken = self.replica.snapshot(deadline(request.metadata())).await;
-        let index = taken.map_err(|error| status::member(&error))?;
+        let index =
+            self.take_snapshot("Snapshot", Caller::of(request.extensions()), deadline(request.metadata())).await?;
         Ok(Response::new(v1::SnapshotResponse { index }))
     }
 
@@ -356,7 +382,7 @@ impl<R: Replica> Service for ClusterService<R> {
     ) -> Result<Response<Self::SnapshotSaveStream>, Status> {
         let until = deadline(request.metadata());
         self.replica.read_index(until).await.map_err(|error| status::read(&error))?;
-        self.replica.snapshot(until).await.map_err(|error| status::member(&error))?;
+        self.take_snapshot("SnapshotSave", Caller::of(request.extensions()), until).await?;
         let path = self.replica.snapshot_file().ok_or_else(|| Status::internal("the snapshot is gone"))?;
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot cannot be read: {error}"));
         let file = tokio::fs::File::open(path).await.map_err(failed)?;

@@ -1,6 +1,6 @@
 //! Bounds on connections, so that no client can take all the files that the process may open.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -9,11 +9,11 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::stream::{Stream, unfold};
-use holdfast_api::tls::Credentials;
+use holdfast_api::tls::{Credentials, Identity};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
@@ -23,6 +23,11 @@ use super::access::Connected;
 const MOST: u64 = 4_096;
 /// Of these, one address has at most this share.
 const OF_ONE: u64 = 4;
+/// With TLS, clients without a certificate are accepted while less than this share is in use. Anybody can be such a
+/// client, and the replicas must still reach each other.
+const WITHOUT_CERTIFICATE: u64 = 2;
+/// Besides the connections, this share of their number may be agreeing on TLS.
+const HANDSHAKES: u64 = 4;
 /// The pause after a connection could not be accepted: files may be short.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may take to agree on TLS.
@@ -56,11 +61,12 @@ impl Bounds {
     }
 
     /// Takes a connection of an address, if it may have one more.
-    fn take(self: &Arc<Bounds>, address: IpAddr) -> Option<Place> {
+    fn take(self: &Arc<Bounds>, address: IpAddr, lacks_certificate: bool) -> Option<Place> {
+        let most = if lacks_certificate { self.most / WITHOUT_CERTIFICATE } else { self.most };
         let mut open = self.open();
         let all: u64 = open.values().sum();
         let of_address = open.get(&address).copied().unwrap_or_default();
-        if all >= self.most || of_address >= (self.most / OF_ONE).max(1) {
+        if all >= most || of_address >= (self.most / OF_ONE).max(1) {
             return None;
         }
         open.insert(address, of_address + 1);
@@ -100,6 +106,7 @@ pub(super) fn incoming(
         bounds: Arc::new(Bounds { most: most(), open: Mutex::default() }),
         refused: Refused { count: 0, warned: None },
         handshakes: JoinSet::new(),
+        newest: VecDeque::new(),
     };
     unfold(accepting, |mut accepting| async move { Some((Ok(accepting.next().await), accepting)) })
 }
@@ -110,7 +117,9 @@ struct Accepting {
     bounds: Arc<Bounds>,
     refused: Refused,
     /// Connections whose client has not agreed on TLS yet.
-    handshakes: JoinSet<Option<Connection>>,
+    handshakes: JoinSet<Option<(Socket, SocketAddr, Option<Identity>)>>,
+    /// The newest of them, in order. Each new one ends the oldest, so clients that stay silent keep nobody out.
+    newest: VecDeque<AbortHandle>,
 }
 
 impl Accepting {
@@ -129,7 +138,9 @@ impl Accepting {
                     }
                 },
                 Some(agreed) = self.handshakes.join_next() => {
-                    if let Ok(Some(connection)) = agreed {
+                    if let Ok(Some((stream, from, certificate))) = agreed
+                        && let Some(connection) = self.admit(stream, from, certificate)
+                    {
                         return connection;
                     }
                 }
@@ -139,30 +150,28 @@ impl Accepting {
 
     /// The connection, if it can be used at once.
     fn accepted(&mut self, stream: TcpStream, from: SocketAddr) -> Option<Connection> {
-        let Some(place) = self.bounds.take(from.ip().to_canonical()) else {
+        // Without it the connection works, but slower.
+        drop(stream.set_nodelay(true));
+        let Some(credentials) = self.credentials.clone() else { return self.admit(Either::Left(stream), from, None) };
+        self.newest.push_back(self.handshakes.spawn(async move {
+            let agreed = tokio::time::timeout(HANDSHAKE, credentials.accept(stream)).await.ok()?;
+            let agreed = agreed.inspect_err(|error| tracing::debug!(%from, %error, "a client does not agree on TLS"));
+            agreed.ok().map(|(stream, certificate)| (Either::Right(Box::new(stream)), from, certificate))
+        }));
+        if self.newest.len() as u64 > (self.bounds.most / HANDSHAKES).max(1) {
+            self.newest.pop_front()?.abort();
+        }
+        None
+    }
+
+    /// The connection, if the bounds allow one more.
+    fn admit(&mut self, stream: Socket, from: SocketAddr, certificate: Option<Identity>) -> Option<Connection> {
+        let lacks_certificate = self.credentials.is_some() && certificate.is_none();
+        let Some(place) = self.bounds.take(from.ip().to_canonical(), lacks_certificate) else {
             self.refused.one_more(from.ip(), self.bounds.most);
             return None;
         };
-        // Without it the connection works, but slower.
-        drop(stream.set_nodelay(true));
-        let Some(credentials) = self.credentials.clone() else {
-            let client = Connected { address: Some(from), certificate: None };
-            return Some(Connection { stream: Either::Left(stream), client, _place: place });
-        };
-        self.handshakes.spawn(async move {
-            match tokio::time::timeout(HANDSHAKE, credentials.accept(stream)).await {
-                Ok(Ok((stream, certificate))) => {
-                    let client = Connected { address: Some(from), certificate };
-                    Some(Connection { stream: Either::Right(Box::new(stream)), client, _place: place })
-                }
-                Ok(Err(error)) => {
-                    tracing::debug!(%from, %error, "a client does not agree on TLS");
-                    None
-                }
-                Err(_) => None,
-            }
-        });
-        None
+        Some(Connection { stream, client: Connected { address: Some(from), certificate }, _place: place })
     }
 }
 
@@ -182,10 +191,12 @@ impl Refused {
     }
 }
 
+type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
 /// One connection.
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
+    stream: Socket,
     client: Connected,
     _place: Place,
 }
@@ -238,14 +249,22 @@ mod tests {
     fn one_address_has_a_quarter_and_all_have_no_more_than_there_are() {
         let bounds = Arc::new(Bounds { most: 8, open: Mutex::default() });
         let address = |n: u8| IpAddr::from([10, 0, 0, n]);
-        let first: Vec<Option<Place>> = (0..3).map(|_| bounds.take(address(1))).collect();
+        let first: Vec<Option<Place>> = (0..3).map(|_| bounds.take(address(1), false)).collect();
         assert_eq!(first.iter().map(Option::is_some).collect::<Vec<_>>(), [true, true, false]);
         let others: Vec<Option<Place>> =
-            (2..6).flat_map(|n| [bounds.take(address(n)), bounds.take(address(n))]).collect();
+            (2..6).flat_map(|n| [bounds.take(address(n), false), bounds.take(address(n), false)]).collect();
         assert_eq!(others.iter().filter(|place| place.is_some()).count(), 6);
         drop(first);
-        assert!(bounds.take(address(9)).is_some(), "a place that is left is another's");
+        assert!(bounds.take(address(9), false).is_some(), "a place that is left is another's");
         drop(others);
         assert!(bounds.open().is_empty(), "{bounds:?}");
+    }
+
+    #[test]
+    fn clients_without_a_certificate_leave_half_for_the_others() {
+        let bounds = Arc::new(Bounds { most: 8, open: Mutex::default() });
+        let take = |lacks| (1..20).filter_map(|n| bounds.take([10, 0, 0, n].into(), lacks)).collect::<Vec<_>>();
+        let (without, with) = (take(true), take(false));
+        assert_eq!((without.len(), with.len()), (4, 4));
     }
 }

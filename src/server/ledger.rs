@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::access::{Caller, Role};
+use super::access::{Audit, Caller, Role};
 use super::deadline::deadline;
 use super::explain::Question;
 use super::lists::{self, Page};
@@ -194,13 +194,13 @@ impl<R: Replica> Service for LedgerService<R> {
             caller.must_be(Role::Admin, "a change of settings")?;
         }
         let actions: Vec<Action> = commands.iter().map(|command| command.action.clone()).collect();
+        let objects = actions.iter().map(answer::subject).map(|(kind, name)| format!("{kind} {name}"));
+        let audit = Audit::begin(caller, "Propose", objects.collect());
         let proposed = self.replica.propose(commands, deadline(&metadata)).await;
         let proposed = proposed.map_err(|error| status::propose(&error))?;
         let results = actions.iter().zip(new).zip(&proposed.outcomes);
         let results: Vec<_> = results.map(|((action, new), outcome)| answer::result(action, new, outcome)).collect();
-        for result in &results {
-            caller.audit(&result.result, &format!("{} {}", result.kind, result.name), Some(proposed.index));
-        }
+        audit.end(results.iter().map(|result| result.result.as_str()), Some(proposed.index));
         let revision = results.iter().map(|result| result.revision).max().unwrap_or(0);
         Ok(Response::new(v1::ProposeResponse { index: proposed.index, revision, results }))
     }

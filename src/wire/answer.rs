@@ -223,7 +223,7 @@ pub fn declared(action: &Action) -> Option<ObjectId> {
 }
 
 /// The kind and the name of what an action concerns.
-fn subject(action: &Action) -> (String, String) {
+pub fn subject(action: &Action) -> (String, String) {
     let of = |kind: &str, name: &str| (kind.to_owned(), name.to_owned());
     let pool = |id: &PoolId| kind_and_name(&ObjectId::Pool(id.clone()));
     match action {

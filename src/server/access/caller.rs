@@ -58,11 +58,4 @@ impl Caller {
             }
         }))
     }
-
-    /// Notes in the log who has changed what.
-    pub fn audit(&self, what: &str, on: &str, index: Option<u64>) {
-        let user = self.user.as_deref().unwrap_or("unknown");
-        let from = self.address.map(|address| address.to_string());
-        tracing::info!(target: "holdfast::audit", user, from, role = %self.role, what, on, index, "a client changed something");
-    }
 }

@@ -52,6 +52,7 @@ impl Guard {
         if needed == Needs::Nothing {
             return Ok(None);
         }
+        let is_replica = shown.certificate.as_ref().is_some_and(|identity| identity.is_in(&self.replicas));
         let (identity, node) = match shown.certificate {
             Some(identity) => {
                 let node = identity.user.strip_prefix(NODE).map(str::to_owned);
@@ -59,18 +60,24 @@ impl Guard {
             }
             // A Kubernetes API may put its users into groups of any name.
             None if needed == Needs::Replica => return Err(Status::unauthenticated("a replica shows a certificate")),
-            None => self.by_token(shown.token).await?,
+            None => self.by_token(shown.token.as_deref()).await?,
         };
-        let Needs::Role(needed) = needed else {
-            if identity.is_in(&self.replicas) {
-                return Ok(None);
+        let bound = || self.bindings.read().unwrap_or_else(PoisonError::into_inner).role(&identity);
+        let (needed, role) = match needed {
+            Needs::RoleOrReplica(needed) if is_replica => (needed, Some(needed)),
+            Needs::Role(needed) | Needs::RoleOrReplica(needed) => (needed, bound()),
+            Needs::Replica if !is_replica => {
+                let why = format!("{path} is for the group {}, and {} is not in it", self.replicas, identity.user);
+                return Err(Status::permission_denied(why));
             }
-            let (user, group) = (identity.user, &self.replicas);
-            return Err(Status::permission_denied(format!("{path} is for the group {group}, and {user} is not in it")));
+            Needs::Replica | Needs::Nothing => return Ok(None),
         };
-        let role = self.bindings.read().unwrap_or_else(PoisonError::into_inner).role(&identity);
         let Identity { user, groups } = identity;
         let Some(role) = role else {
+            // Every tenant can have tokens made. They must not push out those of users who have a role.
+            if let Some((tokens, token)) = self.tokens.as_ref().zip(shown.token) {
+                tokens.forget(&token);
+            }
             let groups = groups.join(", ");
             return Err(Status::permission_denied(format!(
                 "{user} has no role, and neither have the groups [{groups}]"
@@ -82,12 +89,12 @@ impl Guard {
     }
 
     /// Who a token names, and the Node of the Pod that it was made for.
-    async fn by_token(&self, token: Option<String>) -> Result<(Identity, Option<String>), Status> {
+    async fn by_token(&self, token: Option<&str>) -> Result<(Identity, Option<String>), Status> {
         let (Some(token), Some(tokens)) = (token, &self.tokens) else {
             let token = if self.tokens.is_some() { " or a token" } else { "" };
             return Err(Status::unauthenticated(format!("this replica wants a client certificate{token}")));
         };
-        match tokens.user(&token).await {
+        match tokens.user(token).await {
             Ok(Some(user)) => Ok((Identity { user: user.name, groups: user.groups }, user.node)),
             Ok(None) => Err(Status::unauthenticated("the Kubernetes API does not accept the token")),
             Err(why) => Err(Status::unavailable(format!("the Kubernetes API does not say who the token names: {why}"))),

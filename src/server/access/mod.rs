@@ -6,7 +6,9 @@
 //! | `bindings` | gives users and groups their roles |
 //! | `caller` | is what is known of who makes a call |
 //! | `guard` | refuses calls, and passes the caller on to the others |
+//! | `audit` | logs who has asked for what |
 
+mod audit;
 mod bindings;
 mod caller;
 mod guard;
@@ -17,5 +19,6 @@ pub use caller::Caller;
 pub use guard::Guard;
 pub use role::Role;
 
+pub(super) use audit::Audit;
 pub(super) use caller::Connected;
 pub(super) use guard::guard;

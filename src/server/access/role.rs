@@ -35,6 +35,8 @@ pub enum Needs {
     Role(Role),
     /// Another replica of the group.
     Replica,
+    /// Somebody with this role or a higher one, or a replica.
+    RoleOrReplica(Role),
 }
 
 /// Every call that a replica answers, by service.
@@ -62,17 +64,10 @@ const CALLS: &[(&str, Needs, &[&str])] = &[
     (
         "holdfast.v1.Cluster",
         Needs::Role(Role::Admin),
-        &[
-            "MemberAdd",
-            "MemberPromote",
-            "MemberRemove",
-            "MemberUpdate",
-            "MemberReplace",
-            "LeaderTransfer",
-            "Snapshot",
-            "SnapshotSave",
-        ],
+        &["MemberAdd", "MemberPromote", "MemberRemove", "MemberUpdate", "LeaderTransfer", "Snapshot", "SnapshotSave"],
     ),
+    // The Pod of an empty replica has only the replicas' certificate, which may call `ChangeMembers` anyway.
+    ("holdfast.v1.Cluster", Needs::RoleOrReplica(Role::Admin), &["MemberReplace"]),
     (
         "holdfast.raft.v1.Peer",
         Needs::Replica,

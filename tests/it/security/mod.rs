@@ -1,5 +1,6 @@
 //! TLS, roles and certificates, with real replicas.
 
+mod logs;
 mod roles;
 mod rotation;
 

@@ -14,7 +14,7 @@ use super::{Secured, credentials};
 use crate::fixtures::{command, manifests, run};
 
 /// Who calls, from the one who may do the least to the one who may do the most. The last one is a replica.
-const CALLERS: [&str; 6] = ["nobody", "stranger", "viewer", "operator", "admin", "replicas"];
+const CALLERS: [&str; 7] = ["nobody", "stranger", "node", "viewer", "operator", "admin", "replicas"];
 
 /// The paths of all calls that the contract defines.
 fn calls() -> Vec<String> {
@@ -36,10 +36,12 @@ async fn may(channel: &Channel, path: &str) -> bool {
     request.set_timeout(std::time::Duration::from_secs(5));
     let path = path.parse().expect("a path");
     let answer = client.server_streaming(request, path, ProstCodec::<(), ()>::default()).await;
-    // A replica that may call is refused all the same if it does not name the group's token.
+    // A replica that may call is refused all the same if it does not name the group's token, and so is a Node that
+    // does not ask about itself.
     let is_refused = |status: &Status| {
         matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
             && status.message() != "another cluster token"
+            && !status.message().ends_with("names a Node")
     };
     match answer {
         Ok(mut answer) => !answer.get_mut().message().await.is_err_and(|status| is_refused(&status)),
@@ -51,6 +53,7 @@ async fn may(channel: &Channel, path: &str) -> bool {
 async fn each_call_is_for_its_role_and_the_higher_ones() {
     let secured = Secured::start(&[
         "stranger=somebody",
+        "node=holdfast:nodes",
         "viewer=holdfast:viewers",
         "operator=holdfast:operators",
         "admin=holdfast:admins",
@@ -69,10 +72,13 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
             | "/holdfast.v1.Cluster/MemberPromote"
             | "/holdfast.v1.Cluster/MemberRemove"
             | "/holdfast.v1.Cluster/MemberUpdate"
-            | "/holdfast.v1.Cluster/MemberReplace"
             | "/holdfast.v1.Cluster/LeaderTransfer"
             | "/holdfast.v1.Cluster/Snapshot"
             | "/holdfast.v1.Cluster/SnapshotSave" => vec!["admin"],
+            "/holdfast.v1.Cluster/MemberReplace" => vec!["admin", "replicas"],
+            "/holdfast.v1.Ledger/ListEgresses" | "/holdfast.v1.Ledger/Watch" => {
+                vec!["node", "viewer", "operator", "admin"]
+            }
             "/holdfast.v1.Ledger/Propose" => vec!["operator", "admin"],
             _ => vec!["viewer", "operator", "admin"],
         };
@@ -130,4 +136,22 @@ fn roles_follow_their_file_and_changes_are_logged_with_their_author() {
     for text in ["\"user\":\"alice\"", "\"role\":\"operator\"", "IPPool p", "\"index\":"] {
         assert!(line.contains(text), "{text}: {line}");
     }
+}
+
+#[test]
+fn every_call_of_an_admin_is_audited_even_if_it_fails() {
+    let mut secured = Secured::start(&["admin=holdfast:admins"]);
+    let audited = |secured: &mut Secured, args: &[&str]| {
+        secured.holdfast("admin", &[args, &["--endpoints", &secured.group.endpoints[0]]].concat());
+        let line = secured.group.replicas[0].as_mut().expect("it runs").line(|line| line.contains("holdfast::audit"));
+        let line: serde_json::Value = serde_json::from_str(&line).expect("JSON");
+        let words = ["user", "call", "result"].map(|field| line[field].as_str().expect("text"));
+        (words.join(" "), line["index"].is_u64())
+    };
+    assert_eq!(audited(&mut secured, &["snapshot"]), ("admin Snapshot done".to_owned(), true));
+    assert_eq!(audited(&mut secured, &["member", "remove", "x"]), ("admin MemberRemove refused".to_owned(), false));
+    assert_eq!(audited(&mut secured, &["member", "remove", "c"]), ("admin MemberRemove done".to_owned(), true));
+    secured.group.kill(1);
+    let without_quorum = ["grant", "vm", "--pool", "p", "--timeout", "3s"];
+    assert_eq!(audited(&mut secured, &without_quorum), ("admin Propose unknown".to_owned(), false));
 }

@@ -2,17 +2,17 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_api::tls::Credentials;
 use holdfast_api::{Access, Client, v1};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use tokio::sync::watch;
 
 use super::{Secured, credentials};
-
-/// How long the replicas may take to read new files.
-const PATIENCE: Duration = Duration::from_mins(1);
+use crate::faults::ask::{grant, only, propose, put_pool};
+use crate::faults::group::eventually;
+use crate::faults::serial;
 
 struct NextAuthority {
     certificate: String,
@@ -48,59 +48,80 @@ fn write(directory: &Path, name: &str, text: &str) {
     std::fs::rename(new, directory.join(name)).expect("in its place");
 }
 
-/// Waits until every replica accepts, or refuses, connections with these credentials.
-async fn until(endpoints: &[String], credentials: &Credentials, is_accepted: bool) {
-    let deadline = Instant::now() + PATIENCE;
-    for endpoint in endpoints {
-        while credentials.connect(endpoint, None).await.is_ok() != is_accepted {
-            assert!(Instant::now() < deadline, "{endpoint} does not read its files again");
-            tokio::time::sleep(Duration::from_millis(100)).await;
+fn client(endpoints: &[String], credentials: Arc<Credentials>) -> Client {
+    let access = Access { credentials: Some(credentials), ..Access::default() };
+    Client::with_access(endpoints, &access).expect("endpoints").with_timeout(Duration::from_mins(1))
+}
+
+/// Waits until every replica accepts, or refuses, the certificates in a directory. It takes a call to find out, because
+/// in TLS 1.3 a client's handshake ends before the server has checked its certificate.
+async fn until(endpoints: &[String], directory: &Path, is_accepted: bool) {
+    for endpoint in endpoints.chunks(1) {
+        eventually("the replica reads its files again", async || {
+            let answer = client(endpoint, credentials(directory, true)).status(v1::StatusRequest {}).await;
+            (answer.is_ok() == is_accepted).then_some(())
+        })
+        .await;
+    }
+}
+
+/// Writes until the sender of the credentials is gone. Each write has a new connection, to each replica in turn, and is
+/// not repeated.
+async fn load(endpoints: Vec<String>, credentials: watch::Receiver<Arc<Credentials>>, written: watch::Sender<usize>) {
+    for (number, endpoint) in endpoints.chunks(1).cycle().enumerate() {
+        if credentials.has_changed().is_err() {
+            return;
         }
+        let client = client(endpoint, credentials.borrow().clone());
+        let action = if number == 0 { put_pool("p", "10.0.0.0/8") } else { grant(&format!("vm-{number}"), "p", None) };
+        only(client.propose(propose([action])).await.expect("no call fails")).expect("there are addresses");
+        written.send_replace(number + 1);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_authority_is_replaced_and_no_call_fails() {
-    let secured = Secured::start(&["admin=holdfast:admins"]);
+    let _alone = serial().await;
+    let mut secured = Secured::start(&["admin=holdfast:admins"]);
     let endpoints = secured.group.endpoints.clone();
     let (replicas, admin) = (secured.directory("replicas"), secured.directory("admin"));
-    let former = std::fs::read_to_string(admin.join("ca.crt")).expect("there");
-    let (stop, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let load = tokio::spawn({
-        let (stop, calls, endpoints, admin) = (stop.clone(), calls.clone(), endpoints.clone(), admin.clone());
-        async move {
-            while !stop.load(Ordering::Relaxed) {
-                // A new client connects anew, with the certificates of this moment.
-                let access = Access { credentials: Some(credentials(&admin, true)), ..Access::default() };
-                let client = Client::with_access(&endpoints, &access).expect("endpoints");
-                client.get_settings(v1::GetSettingsRequest::default()).await.expect("no call fails");
-                calls.fetch_add(1, Ordering::Relaxed);
-            }
-        }
-    });
+    let (in_use, written) = (watch::Sender::new(credentials(&admin, true)), watch::Sender::new(0));
+    let mut progress = written.subscribe();
+    let load = tokio::spawn(load(endpoints.clone(), in_use.subscribe(), written));
+    let mut go_on_with = async |directory: &Path| {
+        in_use.send_replace(credentials(directory, true));
+        let before = *progress.borrow();
+        *progress.wait_for(|written| *written > before + 10).await.expect("no call fails")
+    };
+
     // Everybody learns to trust the next authority.
     let next = NextAuthority::new();
-    let both = format!("{former}{}", next.certificate);
-    for directory in [&admin, &replicas] {
+    let both = std::fs::read_to_string(admin.join("ca.crt")).expect("there") + &next.certificate;
+    let next_admin = tempfile::tempdir().expect("a directory");
+    next.issue(next_admin.path(), "holdfast:admins", &[]);
+    for directory in [&admin, &replicas, next_admin.path()] {
         write(directory, "ca.crt", &both);
     }
-    let probe = tempfile::tempdir().expect("a directory");
-    write(probe.path(), "ca.crt", &both);
-    next.issue(probe.path(), "holdfast:viewers", &[]);
-    until(&endpoints, &credentials(probe.path(), true), true).await;
-    // It issues the certificates of the replicas.
+    until(&endpoints, next_admin.path(), true).await;
+    go_on_with(&admin).await;
+
+    // It issues all certificates.
     let (host, _) = endpoints[0].split_once(':').expect("host:port");
     next.issue(&replicas, "holdfast:replicas", &[host]);
-    write(probe.path(), "ca.crt", &next.certificate);
-    until(&endpoints, &credentials(probe.path(), true), true).await;
-    let before = calls.load(Ordering::Relaxed);
-    while calls.load(Ordering::Relaxed) < before + 10 && !load.is_finished() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    stop.store(true, Ordering::Relaxed);
+    write(next_admin.path(), "ca.crt", &next.certificate);
+    until(&endpoints, next_admin.path(), true).await;
+    go_on_with(next_admin.path()).await;
+
+    // The former authority is trusted no more.
+    write(&replicas, "ca.crt", &next.certificate);
+    until(&endpoints, &admin, false).await;
+    println!("{} writes, and none failed", go_on_with(next_admin.path()).await);
+    drop(in_use);
     load.await.expect("no call has failed");
-    // The replicas reach each other with the new certificates, too.
-    let access = Access { credentials: Some(credentials(&admin, true)), ..Access::default() };
-    let client = Client::with_access(&endpoints, &access).expect("endpoints");
-    client.leader_transfer(v1::LeaderTransferRequest::default()).await.expect("another replica takes over");
+
+    // A replica that restarts needs new connections to the others, and they to it.
+    secured.group.kill(2);
+    secured.group.start_replica(2);
+    let restarted = client(&endpoints[2..], credentials(next_admin.path(), true));
+    restarted.get_settings(v1::GetSettingsRequest::default()).await.expect("it follows a leader");
 }

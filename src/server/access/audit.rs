@@ -1,0 +1,39 @@
+//! The lines of the log that say who has asked for what.
+
+use super::caller::Caller;
+
+/// The audit lines of one call, one for each object that it is about.
+///
+/// A change may be made although its call fails or its caller goes away. So the lines are also written if this is
+/// dropped, and then say that the result is unknown.
+pub struct Audit {
+    caller: Caller,
+    call: &'static str,
+    objects: Vec<String>,
+}
+
+impl Audit {
+    /// Begins before the call does anything.
+    pub fn begin(caller: Caller, call: &'static str, objects: Vec<String>) -> Audit {
+        Audit { caller, call, objects }
+    }
+
+    /// Writes the lines with the result for each object. `index` is the log entry by which the call had taken effect.
+    pub fn end<'a>(mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
+        self.write(results, index);
+    }
+
+    fn write<'a>(&mut self, results: impl IntoIterator<Item = &'a str>, index: Option<u64>) {
+        let Caller { user, role, address, .. } = &self.caller;
+        let (user, from) = (user.as_deref().unwrap_or("unknown"), address.map(tracing::field::display));
+        for (on, result) in self.objects.drain(..).zip(results) {
+            tracing::info!(target: "holdfast::audit", user, from, %role, call = self.call, on, result, index, "audit");
+        }
+    }
+}
+
+impl Drop for Audit {
+    fn drop(&mut self) {
+        self.write(std::iter::repeat("unknown"), None);
+    }
+}
