@@ -1,6 +1,7 @@
 //! What an operator applies brings up three replicas. They survive what happens to Pods, Nodes and volumes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use holdfast_api::v1::{StatusRequest, StatusResponse};
 use holdfast_api::{Access, Client};
@@ -12,7 +13,7 @@ use super::load::Load;
 use super::{Cluster, NODES};
 use crate::faults::group::eventually;
 use crate::faults::serial;
-use crate::fixtures::{Process, Ran, command, run};
+use crate::fixtures::{Process, Ran};
 use crate::security::credentials;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -62,12 +63,6 @@ impl Replicas {
         name.trim_start_matches("node").parse().expect("a Node's number")
     }
 
-    /// Runs a client verb as the administrator.
-    #[track_caller]
-    fn holdfast(&self, args: &[&str]) -> Ran {
-        run(command().args(args).envs(self.client_variables()))
-    }
-
     /// The variables by which client verbs find the replicas and are the administrator's.
     fn client_variables(&self) -> [(&'static str, String); 4] {
         let file = |name: &str| self.certificates.path().join(name).display().to_string();
@@ -81,7 +76,9 @@ impl Replicas {
 
     /// A client of these replicas.
     fn client(&self, ordinals: impl IntoIterator<Item = usize>) -> Client {
-        Client::with_access(ordinals.into_iter().map(endpoint), &self.access).expect("endpoints")
+        Client::with_access(ordinals.into_iter().map(endpoint), &self.access)
+            .expect("endpoints")
+            .with_timeout(Duration::from_secs(30))
     }
 
     /// The status of each replica, once all three are in one group with a leader.
@@ -115,10 +112,12 @@ async fn replicas_as_pods() {
     one_replica_runs_on_each_node(&replicas);
     clients_reach_them_by_their_service(&replicas).await;
     kubectl_shows_what_the_ledger_decides(&replicas);
+    a_kubeconfig_is_enough_to_ask_them(&replicas);
     a_rolling_restart_loses_no_write(&replicas).await;
     a_power_cut_stops_one_replica_alone(&mut replicas).await;
     a_deleted_pod_comes_back_as_the_same_member(&replicas).await;
     a_replica_without_its_volume_waits_to_be_replaced(&replicas).await;
+    helm_installs_a_group_in_the_place_of_this_one(&replicas);
 }
 
 fn one_replica_runs_on_each_node(replicas: &Replicas) {
@@ -128,7 +127,7 @@ fn one_replica_runs_on_each_node(replicas: &Replicas) {
 
 async fn clients_reach_them_by_their_service(replicas: &Replicas) {
     let client = Client::with_access(["holdfast.holdfast.svc:7601"], &replicas.access).expect("an endpoint");
-    client.status(StatusRequest {}).await.expect("a replica answers");
+    eventually("kube-proxy knows the replicas", async || client.status(StatusRequest {}).await.ok()).await;
 }
 
 fn kubectl_shows_what_the_ledger_decides(replicas: &Replicas) {
@@ -144,6 +143,15 @@ fn kubectl_shows_what_the_ledger_decides(replicas: &Replicas) {
     }
     let node = cluster.kubectl(&["get", "egress/shop", "--output=jsonpath={.status.egressNode}"]).expect(0).out;
     assert!(NODES.iter().any(|number| node == format!("node{number}")), "{node}");
+}
+
+fn a_kubeconfig_is_enough_to_ask_them(replicas: &Replicas) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let plugin = directory.path().join("kubectl-holdfast");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_holdfast"), plugin).expect("a link");
+    for script in ["holdfast reservation list --kubernetes", "PATH=$PWD:$PATH kubectl holdfast reservation list"] {
+        println!("{}", replicas.cluster.shell(directory.path(), script).expect(0).line("default/shop"));
+    }
 }
 
 async fn a_rolling_restart_loses_no_write(replicas: &Replicas) {
@@ -209,11 +217,35 @@ async fn a_replica_without_its_volume_waits_to_be_replaced(replicas: &Replicas) 
     assert_eq!(replace, "member replace holdfast-0");
     let log = replicas.kubectl(&["logs", "holdfast-0"]).expect(0).out;
     assert!(log.contains(&replace), "{log}");
-    replicas.holdfast(&[&replace.split(' ').collect::<Vec<_>>()[..], &["--timeout", "60s"]].concat()).expect(0);
+    // Until the cluster's DNS has the new Pod's address, the leader does not find it.
+    let in_pod = format!("exec holdfast-0 -- holdfast {replace}");
+    let replaces = async || {
+        let ran = replicas.kubectl(&in_pod.split(' ').collect::<Vec<_>>());
+        println!("{}{}", ran.out, ran.err);
+        (ran.code == 0).then_some(())
+    };
+    eventually("the command works in its Pod", replaces).await;
     replicas.rolled_out();
     let after = replicas.status().await;
     assert_eq!(after[0].cluster_id, before[0].cluster_id);
     assert_ne!(after[0].id, before[0].id, "an id whose data is lost is never used again");
+}
+
+fn helm_installs_a_group_in_the_place_of_this_one(replicas: &Replicas) {
+    let cluster = &replicas.cluster;
+    // The Job has removed itself.
+    cluster.kubectl(&["delete", "--ignore-not-found", "--timeout=300s", "-k", &format!("{ROOT}/deploy")]).expect(0);
+    cluster.kubectl(&["get", "ippool/pods", "egress/shop"]).expect(0);
+    for number in NODES {
+        cluster.add_volume(number);
+    }
+    cluster.kubectl(&["create", "namespace", "holdfast"]).expect(0);
+    cluster.kubectl(&["label", "namespace", "holdfast", "pod-security.kubernetes.io/enforce=restricted"]).expect(0);
+    cluster.helm(&["install", "holdfast", &format!("{ROOT}/deploy/chart"), "--namespace", "holdfast"]).expect(0);
+    replicas.rolled_out();
+    one_replica_runs_on_each_node(replicas);
+    let members = cluster.shell(&std::env::temp_dir(), "holdfast member list --kubernetes").expect(0);
+    println!("{}", members.line("holdfast-2"));
 }
 
 /// A cluster to try things in. CONTRIBUTING.md says how.

@@ -11,9 +11,9 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
 
-use crate::fixtures::run;
+use crate::fixtures::{Ran, run};
 use crate::kubernetes::control_plane::{ControlPlane, Setup, kubeconfig_of, new_directory};
-use crate::kubernetes::programs::{Programs, SWITCH};
+use crate::kubernetes::programs::{Programs, SWITCH, helm};
 use crate::kubernetes::server::Server;
 
 /// The environment variable by which a test knows that it runs in the namespaces, and where the cluster's files go.
@@ -54,7 +54,7 @@ impl Cluster {
             return Some(Cluster::start_here(PathBuf::from(directory)));
         }
         // What is built now is found later.
-        if let Some(why) = impossible().or_else(|| Programs::with_nodes().err()) {
+        if let Some(why) = impossible().or_else(|| Programs::with_nodes().and_then(|_| helm()).err()) {
             assert!(!std::env::var(SWITCH).is_ok_and(|value| value == "on"), "{why}");
             eprintln!("not tested: {why}");
             return None;
@@ -112,7 +112,7 @@ impl Cluster {
             directory,
         };
         cluster.image("localhost/pause:1", "pause.tar", "/bin/sleep", &["infinity"]);
-        cluster.image("holdfast:0.1.0", "holdfast.tar", env!("CARGO_BIN_EXE_holdfast"), &[]);
+        cluster.image_of_holdfast();
         cluster.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
         for number in NODES {
             cluster.power_on(number);
@@ -179,6 +179,23 @@ impl Cluster {
         let variables = ours.iter().chain(variables).map(|(name, value)| format!("{name}='{value}'"));
         let variables: Vec<String> = variables.collect();
         format!("sudo nsenter --target {process} --net --mount env {} bash", variables.join(" "))
+    }
+
+    /// Runs Helm as the administrator.
+    #[track_caller]
+    pub fn helm(&self, args: &[&str]) -> Ran {
+        run(helm().expect("it is built").args(args).env("KUBECONFIG", kubeconfig_of(&self.directory, "admin")))
+    }
+
+    /// Builds the image as an operator does. Without buildah, it packs the same files by itself.
+    fn image_of_holdfast(&self) {
+        let binary = env!("CARGO_BIN_EXE_holdfast");
+        if Command::new("buildah").arg("--version").output().is_err() {
+            println!("deploy/Containerfile is not tested: there is no buildah");
+            return self.image("holdfast:0.1.0", "holdfast.tar", binary, &[]);
+        }
+        let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/image"));
+        run(build.arg(binary).arg(self.directory.join("images/holdfast.tar"))).expect(0);
     }
 
     fn image(&self, name: &str, file: &str, program: &str, args: &[&str]) {

@@ -102,6 +102,8 @@ async fn forward(tls: &TlsAcceptor, stream: TcpStream, replicas: &[String]) -> R
         Err(error) => {
             socket.send(message(ERROR, format!("nothing listens on port {port}: {error}").as_bytes())).await?;
             socket.close(None).await?;
+            // Closing a connection with unread data resets it, and the client could lose the message.
+            while let Some(Ok(_)) = socket.next().await {}
         }
     }
     Ok(())

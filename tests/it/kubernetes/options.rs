@@ -1,8 +1,7 @@
 //! `deploy/options` and `deploy/chart`: every option applies with every mode, and the chart makes the same objects.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -16,15 +15,8 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const MODES: [&str; 2] = ["deploy", "deploy/antrea"];
 const OPTIONS: [&str; 4] = ["cert-manager", "prometheus", "five-replicas", "development"];
 
-/// The definitions that some options need: a Go module whose source has them, and their files there.
-const DEFINITIONS: [(&str, &str, [&str; 2]); 2] = [
-    ("github.com/cert-manager/cert-manager@v1.21.3", "deploy/crds/cert-manager.io", ["certificates", "issuers"]),
-    (
-        "github.com/prometheus-operator/prometheus-operator@v0.93.0",
-        "example/prometheus-operator-crd/monitoring.coreos.com",
-        ["servicemonitors", "prometheusrules"],
-    ),
-];
+/// The definitions that some options need.
+const DEFINITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/kubernetes/option-definitions.yaml");
 
 /// An operator's own kustomization, beside a checkout: a mode with an option, in a Namespace of its own.
 fn kustomization(mode: &str, option: &str, namespace: &str) -> TempDir {
@@ -43,27 +35,12 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("text")
 }
 
-/// The files of the definitions.
-fn definitions() -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for (module, start, kinds) in DEFINITIONS {
-        let found =
-            run(Command::new("go").args(["mod", "download", "-json", module]).current_dir(std::env::temp_dir()));
-        let directory = found.expect(0).json()["Dir"].as_str().expect("a directory").to_owned();
-        files.extend(kinds.iter().map(|kind| format!("{directory}/{start}_{kind}.yaml").into()));
-    }
-    files
-}
-
 #[test]
 fn every_option_applies_with_every_mode_and_again_without_a_change() {
     // The Namespaces share the objects without one, such as the role.
     let Some(control_plane) = whole_control_plane() else { return };
-    let definitions = definitions();
-    for file in &definitions {
-        control_plane.kubectl(&["apply", "--server-side", "-f", text(file)]).expect(0);
-        control_plane.kubectl(&["wait", "--for=condition=Established", "--timeout=60s", "-f", text(file)]).expect(0);
-    }
+    control_plane.kubectl(&["apply", "--server-side", "-f", DEFINITIONS]).expect(0);
+    control_plane.kubectl(&["wait", "--for=condition=Established", "--timeout=60s", "-f", DEFINITIONS]).expect(0);
     for mode in MODES {
         for option in OPTIONS {
             let namespace = format!("{}-{option}", mode.replace('/', "-"));
@@ -77,9 +54,7 @@ fn every_option_applies_with_every_mode_and_again_without_a_change() {
             control_plane.kubectl(&["delete", "namespace", &namespace, "--wait=false"]).expect(0);
         }
     }
-    for file in &definitions {
-        control_plane.kubectl(&["delete", "-f", text(file)]).expect(0);
-    }
+    control_plane.kubectl(&["delete", "-f", DEFINITIONS]).expect(0);
     control_plane.kubectl(&["apply", "--server-side", "-k", &format!("{ROOT}/deploy")]).expect(0);
 }
 

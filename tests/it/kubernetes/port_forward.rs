@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use super::Kubelet;
 use super::forwarder::Forwarder;
 use super::harness::{Fixture, Kind};
+use crate::faults::group::eventually;
 use crate::fixtures::{Group, Ran, command, free_addresses, run};
 
 /// Who has which role. The certificates of `holdfast certs` name these groups.
@@ -110,7 +111,8 @@ async fn whoever_has_a_role_in_the_cluster_asks_the_replicas_from_anywhere() {
 
     // The certificate of an operator is the only one that she may read.
     laptop.bind("holdfast-operator", "alice");
-    holdfast(&alice, &["reservation", "list"]).expect(0);
+    let lists = async || (holdfast(&alice, &["reservation", "list"]).code == 0).then_some(());
+    eventually("the API server follows the binding", lists).await;
     let refused = holdfast(&alice, &["settings", "set", "--policy", "spread"]).expect(1);
     assert!(refused.err.contains("operator has the role operator"), "{refused:#?}");
     let refused = holdfast(&alice, &["settings", "get", "--secret", "holdfast-admin"]).expect(1);
@@ -126,7 +128,8 @@ async fn whoever_has_a_role_in_the_cluster_asks_the_replicas_from_anywhere() {
     let admin = laptop.directory.path().join("admin");
     let show = "kubectl config view --raw --flatten > admin";
     laptop.fixture.control_plane().shell(laptop.directory.path(), show).expect(0);
-    holdfast(&admin, &["leader", "show"]).expect(0);
+    // A read waits until a leader is alive.
+    holdfast(&admin, &["settings", "get"]).expect(0);
     holdfast(&admin, &["settings", "set", "--policy", "spread"]).expect(0);
     let status = holdfast(&alice, &["status"]).expect(0);
     assert!(status.err.contains("holdfast-0.holdfast-peers.holdfast.svc:7601 does not answer"), "{status:#?}");

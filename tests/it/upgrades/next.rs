@@ -35,6 +35,8 @@ pub(crate) fn next_build() -> PathBuf {
         };
         let built = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
             .args(["build", "--locked", "--bin", "holdfast-next", "--features", "next-rules", "--profile", profile])
+            // With these, dependencies have the features that `cargo test --workspace` gave them, and are not built again.
+            .args(["--workspace", "--examples"])
             .arg("--manifest-path")
             .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml"))
             .arg("--target-dir")
