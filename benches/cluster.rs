@@ -1,22 +1,10 @@
-//! Measures the durable grants per second of replicas in processes of their own, all on this machine.
+//! Measures the durable grants per second of three replicas in processes of their own, all on this machine.
 //!
-//! `cargo bench --bench cluster -- --clients 64 --seconds 10`
+//! `cargo bench --bench cluster -- --clients 1,64,256 --against etcd`
 //!
-//! Every client is a task that asks for one address per call, and waits for the answer before it asks for the next.
-//! Each client has a connection of its own, as processes on different machines would. `--connections` makes them share.
-//! All clients ask the leader, as a client does once it has found it. With `--spread` they ask all replicas in turn,
-//! and two thirds of the calls are forwarded. `--tls` gives replicas and clients certificates.
-
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
-
-use clap::Parser;
-use hdrhistogram::Histogram;
-use holdfast_api::Client;
-use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
-use holdfast_api::v1::ProposeResponse;
+//! Every client has a connection of its own to the leader. It asks for one address per call, and waits for the answer
+//! before it asks for the next. The groups that are compared take turns, and each run begins with empty directories on
+//! the same disk.
 
 #[allow(dead_code, unused_imports, reason = "the tests use all of it")]
 #[path = "../tests/it/fixtures/mod.rs"]
@@ -28,37 +16,48 @@ mod ask;
 #[allow(dead_code, reason = "the fault tests use all of it")]
 #[path = "../tests/it/faults/group.rs"]
 mod group;
+#[allow(dead_code, reason = "the tests on Kubernetes use all of it")]
+#[path = "../tests/it/kubernetes/programs.rs"]
+mod programs;
 
-use ask::{grant, only, propose, put_pool};
-use group::Group;
+#[path = "cluster/etcd.rs"]
+mod etcd;
+#[path = "cluster/load.rs"]
+mod load;
+#[path = "cluster/replicas.rs"]
+mod replicas;
 
-/// The pool of all addresses. It has more than any run takes.
-const POOL: &str = "10.0.0.0/8";
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Parser;
+use rustix::process::Signal;
+
+use load::{Load, Measured};
+use replicas::Replicas;
 
 #[derive(Parser)]
 #[command(about = "Durable grants per second of three replicas on this machine")]
 struct Options {
-    /// Number of clients that ask at the same time.
-    #[arg(long, default_value_t = 64)]
-    clients: usize,
-    /// Number of connections that the clients share. By default each client has its own.
-    #[arg(long)]
-    connections: Option<usize>,
-    /// Seconds measured.
-    #[arg(long, default_value_t = 10)]
+    /// Numbers of clients that ask at the same time, comma-separated.
+    #[arg(long, default_value = "64", value_delimiter = ',')]
+    clients: Vec<usize>,
+    /// Seconds of each run, after one of warm-up.
+    #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// Seconds of warm-up.
-    #[arg(long, default_value_t = 2)]
-    warm_up: u64,
-    /// Ask all replicas, not only the leader.
+    /// Runs of each group.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    runs: u32,
+    /// What to compare with, comma-separated: `etcd`, `tls` for this build with certificates, or the path of another
+    /// build.
+    #[arg(long, value_delimiter = ',')]
+    against: Vec<String>,
+    /// Print how much CPU time the threads of each process take for a write.
     #[arg(long)]
-    spread: bool,
-    /// Number of replicas.
-    #[arg(long, default_value_t = 3)]
-    replicas: usize,
-    /// Replicas and clients talk over TLS, each with a certificate.
-    #[arg(long)]
-    tls: bool,
+    threads: bool,
+    /// Measure instead how long clients wait when the leader ends: so many times by SIGKILL, and as often by SIGTERM.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    failovers: Option<u32>,
     /// Options for `holdfast serve`, separated by spaces.
     #[arg(long, default_value = "", allow_hyphen_values = true)]
     serve: String,
@@ -67,107 +66,76 @@ struct Options {
     bench: bool,
 }
 
+impl Options {
+    /// The names of the groups. This build comes first.
+    fn groups(&self) -> impl Iterator<Item = &str> {
+        std::iter::once("holdfast").chain(self.against.iter().map(String::as_str))
+    }
+
+    async fn replicas(&self, name: &str) -> Replicas {
+        let program = if matches!(name, "holdfast" | "tls") { fixtures::binary() } else { PathBuf::from(name) };
+        let serve: Vec<_> = self.serve.split_whitespace().collect();
+        Replicas::start(&program, &serve, name == "tls").await
+    }
+}
+
 #[tokio::main]
 async fn main() {
     let options = Options::parse();
-    let serve: Vec<_> = options.serve.split_whitespace().collect();
-    let mut group = Group::new(options.replicas, &serve);
-    let certificates = tempfile::tempdir().expect("a directory");
-    if options.tls {
-        secure(&mut group, certificates.path());
-    }
-    group.form().await;
-    let leader = group.leader().await;
-    let made = group.client().propose_repeatedly(propose([put_pool("bench", POOL)])).await;
-    only(made.expect("a group that is formed")).expect("a good pool");
-
-    let mut endpoints = group.endpoints();
-    if !options.spread {
-        endpoints = vec![endpoints.swap_remove(leader)];
-    }
-    let connections = options.connections.unwrap_or(options.clients).clamp(1, options.clients);
-    let clients: Vec<_> = (0..connections)
-        .map(|number| {
-            let endpoint = &endpoints[number % endpoints.len()];
-            Arc::new(Client::with_access([endpoint], &group.access).expect("a good endpoint"))
-        })
-        .collect();
-    let begin = Instant::now() + Duration::from_secs(options.warm_up);
-    let end = begin + Duration::from_secs(options.seconds);
-    let refused = Arc::new(AtomicU64::new(0));
-    let tasks: Vec<_> = (0..options.clients)
-        .map(|number| tokio::spawn(ask_on(clients[number % connections].clone(), number, begin, end, refused.clone())))
-        .collect();
-    let mut latencies = histogram();
-    for task in tasks {
-        latencies.add(task.await.expect("a client")).expect("all have the same bounds");
-    }
-    report(&options, connections, &latencies, refused.load(Ordering::Relaxed));
-    group.assert_equal_digests().await;
-}
-
-/// Makes certificates in a directory, for the replicas and for an admin whom the clients are.
-fn secure(group: &mut Group, directory: &Path) {
-    let hosts = group.replicas.iter().map(|replica| replica.address.split(':').next().expect("host:port"));
-    let hosts = format!("replicas={}", hosts.collect::<Vec<_>>().join(","));
-    fixtures::run(fixtures::command().arg("certs").arg("--dir").arg(directory).args(["--replica", &hosts])).expect(0);
-    let file = |name: &str| directory.join("replicas").join(name).display().to_string();
-    for replica in &mut group.replicas {
-        replica.options.extend(["--cert-file".to_owned(), file("tls.crt"), "--key-file".to_owned(), file("tls.key")]);
-        replica.options.extend(["--trusted-ca-file".to_owned(), file("ca.crt")]);
-    }
-    let admin = directory.join("admin");
-    let own = KeyPairFiles { certificate: admin.join("tls.crt"), key: admin.join("tls.key") };
-    let files = CredentialFiles { authorities: admin.join("ca.crt"), own: Some(own) };
-    group.access.credentials = Some(Arc::new(Credentials::read(files).expect("they were just made")));
-}
-
-/// Asks for one address after the other, and measures the calls that are answered between `begin` and `end`.
-async fn ask_on(
-    client: Arc<Client>,
-    number: usize,
-    begin: Instant,
-    end: Instant,
-    refused: Arc<AtomicU64>,
-) -> Histogram<u64> {
-    let mut latencies = histogram();
-    for call in 0_u64.. {
-        let request = propose([grant(&format!("vm-{number}-{call}"), "bench", None)]);
-        let asked = Instant::now();
-        if asked >= end {
-            break;
-        }
-        let answer = client.propose(request).await;
-        let answered = Instant::now();
-        if !answer.map(|answer: ProposeResponse| only(answer)).is_ok_and(|answer| answer.is_ok()) {
-            refused.fetch_add(1, Ordering::Relaxed);
-        } else if answered >= begin && answered < end {
-            let micros = u64::try_from((answered - asked).as_micros()).expect("less than an hour");
-            latencies.saturating_record(micros.max(1));
+    for clients in options.clients.iter().copied() {
+        match options.failovers {
+            Some(times) => failovers(&options, clients, times).await,
+            None => writes(&options, clients).await,
         }
     }
-    latencies
 }
 
-/// A histogram of microseconds, up to a minute.
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 60_000_000, 3).expect("good bounds")
+async fn writes(options: &Options, clients: usize) {
+    let load = Load { clients, time: Duration::from_secs(options.seconds) };
+    let mut groups: Vec<(&str, Vec<Measured>)> = options.groups().map(|name| (name, Vec::new())).collect();
+    for _ in 0..options.runs {
+        for (name, runs) in &mut groups {
+            runs.push(match *name {
+                "etcd" => etcd::measure(load).await,
+                name => options.replicas(name).await.measure(load).await,
+            });
+        }
+    }
+    println!("{clients} clients, medians of {} runs; a ratio is the first line divided by its own", options.runs);
+    println!("writes/s  ratio   p50 ms  ratio   p99 ms  failed  group");
+    let medians = |runs: &[Measured]| {
+        let figures: [fn(&Measured) -> f64; 3] = [|run| run.per_second, |run| run.p50_ms, |run| run.p99_ms];
+        figures.map(|figure| percentile(runs.iter().map(figure).collect(), 50))
+    };
+    let ours = medians(&groups[0].1);
+    for (name, runs) in &groups {
+        let ([rate, p50, p99], failed) = (medians(runs), runs.iter().map(|run| run.failed).sum::<u64>());
+        println!("{rate:8.0} {:6.2} {p50:8.2} {:6.2} {p99:8.2} {failed:7}  {name}", ours[0] / rate, ours[1] / p50);
+        if options.threads {
+            for (threads, micros) in runs[0].cpu_us.iter().filter(|(_, micros)| **micros >= 0.5) {
+                println!("{micros:16.0} µs of CPU a write: {threads}");
+            }
+        }
+    }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "for people to read")]
-fn report(options: &Options, connections: usize, latencies: &Histogram<u64>, refused: u64) {
-    let millis = |quantile| latencies.value_at_quantile(quantile) as f64 / 1_000.0;
-    let endpoints = if options.spread { "all replicas" } else { "the leader" };
-    println!(
-        "{} replicas, {} clients on {connections} connections to {endpoints}: {:.0} grants/s, p50 {:.2} ms, p99 {:.2} ms, \
-         max {:.2} ms ({} in {} s, {refused} not answered with an address)",
-        options.replicas,
-        options.clients,
-        latencies.len() as f64 / options.seconds as f64,
-        millis(0.5),
-        millis(0.99),
-        latencies.max() as f64 / 1_000.0,
-        latencies.len(),
-        options.seconds,
-    );
+async fn failovers(options: &Options, clients: usize, times: u32) {
+    assert!(options.groups().all(|name| name != "etcd"), "--failovers compares only builds of Holdfast");
+    for (signal, called) in [(Signal::KILL, "SIGKILL"), (Signal::TERM, "SIGTERM")] {
+        for name in options.groups() {
+            let mut replicas = options.replicas(name).await;
+            let mut waits = Vec::new();
+            for round in 0..times {
+                waits.push(replicas.longest_call(clients, signal, round).await.as_secs_f64() * 1e3);
+            }
+            let [p50, p99] = [50, 99].map(|percent| percentile(waits.clone(), percent));
+            println!("{name}, {times} × {called}: longest call of {clients} clients: p50 {p50:.0} ms, p99 {p99:.0} ms");
+        }
+    }
+}
+
+/// By the nearest rank.
+fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[(values.len() * percent).div_ceil(100) - 1]
 }

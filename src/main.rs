@@ -20,6 +20,10 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use failure::Failure;
 
+/// Commands and their outcomes are allocated on one thread and freed on another, at which glibc's allocator is slow.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const LONG_ABOUT: &str = "\
 Holdfast is a replicated ledger of who holds which IP address in a Kubernetes cluster, and of which Node carries \
 which Egress address. Three replicas agree on one log, so that contiguous addresses for StatefulSets and Egress \

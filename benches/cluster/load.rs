@@ -1,0 +1,92 @@
+//! Clients that write as fast as a group answers.
+
+#![allow(clippy::cast_precision_loss, reason = "for people to read")]
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+
+const WARM_UP: Duration = Duration::from_secs(1);
+
+/// A client with a connection of its own.
+pub trait Writer: Send + 'static {
+    /// Makes one durable write under a new name. Returns whether it succeeded.
+    fn write(&mut self, name: String) -> impl Future<Output = bool> + Send;
+}
+
+/// How many clients write, and for how long they are measured.
+#[derive(Clone, Copy)]
+pub struct Load {
+    pub clients: usize,
+    pub time: Duration,
+}
+
+/// The result of one run.
+pub struct Measured {
+    pub per_second: f64,
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+    pub failed: u64,
+    /// Microseconds of CPU for one write, by the role of the process and the name of the thread.
+    pub cpu_us: BTreeMap<String, f64>,
+}
+
+impl Load {
+    /// Measures a group whose processes have these ids.
+    pub async fn run<W: Writer>(self, writer: impl Fn() -> W, processes: [u32; 3], leader: usize) -> Measured {
+        let begin = Instant::now() + WARM_UP;
+        let end = begin + self.time;
+        let clients = (0..self.clients).map(|number| tokio::spawn(write_until(writer(), number, begin, end)));
+        let clients: Vec<_> = clients.collect();
+        tokio::time::sleep_until(begin.into()).await;
+        let before = cpu_nanos(processes, leader);
+        let (mut latencies, mut failed) = (histogram(), 0);
+        for client in clients {
+            let (own, own_failed) = client.await.expect("a client");
+            latencies.add(own).expect("all have the same bounds");
+            failed += own_failed;
+        }
+        let writes = latencies.len() as f64;
+        let cpu_us = cpu_nanos(processes, leader).into_iter().map(|(threads, nanos)| {
+            let used = nanos.saturating_sub(before.get(&threads).copied().unwrap_or_default());
+            (threads, used as f64 / 1e3 / writes)
+        });
+        let [p50_ms, p99_ms] = [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3);
+        Measured { per_second: writes / self.time.as_secs_f64(), p50_ms, p99_ms, failed, cpu_us: cpu_us.collect() }
+    }
+}
+
+/// Returns the latencies of the writes that are answered between `begin` and `end`, and how many writes failed.
+async fn write_until(mut writer: impl Writer, number: usize, begin: Instant, end: Instant) -> (Histogram<u64>, u64) {
+    let (mut latencies, mut failed) = (histogram(), 0);
+    for call in (0..u64::MAX).take_while(|_| Instant::now() < end) {
+        let asked = Instant::now();
+        if !writer.write(format!("vm-{number}-{call}")).await {
+            failed += 1;
+        } else if (begin..end).contains(&Instant::now()) {
+            latencies.saturating_record(u64::try_from(asked.elapsed().as_micros()).expect("less than an hour"));
+        }
+    }
+    (latencies, failed)
+}
+
+/// A histogram of microseconds, up to a minute.
+fn histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1, 60_000_000, 3).expect("good bounds")
+}
+
+/// The CPU time of the threads that run now. Threads whose names differ only in a number count together.
+fn cpu_nanos(processes: [u32; 3], leader: usize) -> BTreeMap<String, u64> {
+    let roles = [0, 1, 2].map(|number| (if number == leader { "leader" } else { "followers" }, processes[number]));
+    let mut all = BTreeMap::new();
+    for (role, process) in roles.into_iter().chain([("clients", std::process::id())]) {
+        for thread in std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten() {
+            let read = |file| std::fs::read_to_string(thread.path().join(file)).unwrap_or_default();
+            let nanos = read("schedstat").split(' ').next().and_then(|nanos| nanos.parse().ok()).unwrap_or(0);
+            let name = format!("{role}, {}", read("comm").trim_end_matches(|c: char| !c.is_alphabetic()));
+            *all.entry(name).or_default() += nanos;
+        }
+    }
+    all
+}
