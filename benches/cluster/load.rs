@@ -34,10 +34,10 @@ pub struct Measured {
 
 impl Load {
     /// Measures a group whose processes have these ids.
-    pub async fn run<W: Writer>(self, writer: impl Fn() -> W, processes: [u32; 3], leader: usize) -> Measured {
+    pub async fn run<W: Writer>(self, connect: impl Fn() -> W, processes: [u32; 3], leader: usize) -> Measured {
         let begin = Instant::now() + WARM_UP;
         let end = begin + self.time;
-        let clients = (0..self.clients).map(|number| tokio::spawn(write_until(writer(), number, begin, end)));
+        let clients = (0..self.clients).map(|number| tokio::spawn(write_until(connect(), number, begin, end)));
         let clients: Vec<_> = clients.collect();
         tokio::time::sleep_until(begin.into()).await;
         let before = cpu_nanos(processes, leader);

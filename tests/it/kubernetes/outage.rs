@@ -262,11 +262,11 @@ async fn a_kind_whose_versions_expire_at_once_is_listed_at_growing_pauses() {
     // The second list follows at once. The least pause doubles with each list after it.
     let least = [250, 500, 1_000].map(Duration::from_millis);
     let have_grown = |three: &[Duration]| three.iter().zip(least).all(|(pause, least)| *pause >= least);
-    let (mut last, mut pauses) = (None::<Instant>, Vec::<Duration>::new());
+    let (mut previous, mut pauses) = (None::<Instant>, Vec::<Duration>::new());
     while !pauses.windows(least.len()).any(have_grown) {
         assert!(pauses.len() < LISTS_MAX, "{pauses:?}");
         let at = tokio::time::timeout(PATIENCE, lists.recv()).await.expect("it is listed again").expect("goes on");
-        pauses.extend(last.replace(at).map(|before| at.duration_since(before)));
+        pauses.extend(previous.replace(at).map(|before| at.duration_since(before)));
     }
     harness.end().await;
 }

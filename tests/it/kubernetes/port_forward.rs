@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,7 +13,6 @@ use tempfile::TempDir;
 use super::Kubelet;
 use super::forwarder::Forwarder;
 use super::harness::{Fixture, Kind};
-use crate::faults::group::eventually;
 use crate::fixtures::{Group, Ran, command, free_addresses, run};
 
 /// Who has which role. The certificates of `holdfast certs` name these groups.
@@ -111,8 +111,10 @@ async fn whoever_has_a_role_in_the_cluster_asks_the_replicas_from_anywhere() {
 
     // The certificate of an operator is the only one that she may read.
     laptop.bind("holdfast-operator", "alice");
-    let lists = async || (holdfast(&alice, &["reservation", "list"]).code == 0).then_some(());
-    eventually("the API server follows the binding", lists).await;
+    let deadline = Instant::now() + Duration::from_mins(1);
+    while let refused @ Ran { code: 1, .. } = holdfast(&alice, &["reservation", "list"]) {
+        assert!(Instant::now() < deadline, "the API server does not follow the binding: {refused:#?}");
+    }
     let refused = holdfast(&alice, &["settings", "set", "--policy", "spread"]).expect(1);
     assert!(refused.err.contains("operator has the role operator"), "{refused:#?}");
     let refused = holdfast(&alice, &["settings", "get", "--secret", "holdfast-admin"]).expect(1);
