@@ -10,6 +10,7 @@ use openraft::ServerState;
 use tokio::sync::watch;
 
 use crate::config::{MESSAGE_BYTES, NodeConfig};
+use crate::deadline::pause_before_retry;
 use crate::error::{Error, MemberError, ProposeError, ReadError};
 use crate::formation;
 use crate::leader_clock::wall_clock;
@@ -296,6 +297,15 @@ impl Node {
     /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers leadership first if it
     /// leads.
     pub async fn shutdown(&self, deadline: Instant) {
+        if let Some(running) = self.replica.running() {
+            if running.leadership.term().is_some() {
+                // If this fails, so does the transfer below, which says why.
+                drop(running.member_changes.changer.transfer.outlast_own_promise(deadline).await);
+            }
+            // The successor of a transfer that has begun needs this replica's vote.
+            let heartbeat = self.replica.config.timings.heartbeat;
+            while running.leadership.is_transferring() && pause_before_retry(heartbeat, deadline).await {}
+        }
         self.replica.lifecycle.stop();
         if let Some(running) = self.replica.running()
             && running.leadership.term().is_some()

@@ -1,6 +1,6 @@
 //! Bounds on connections, so that no client can take all the files that the process may open.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -106,7 +106,7 @@ pub(super) fn incoming(
         bounds: Arc::new(Bounds { most: most(), open: Mutex::default() }),
         refused: Refused { count: 0, warned: None },
         handshakes: JoinSet::new(),
-        newest: VecDeque::new(),
+        agreeing: Vec::new(),
     };
     unfold(accepting, |mut accepting| async move { Some((Ok(accepting.next().await), accepting)) })
 }
@@ -118,8 +118,8 @@ struct Accepting {
     refused: Refused,
     /// Connections whose client has not agreed on TLS yet.
     handshakes: JoinSet<Option<(Socket, SocketAddr, Option<Identity>)>>,
-    /// The newest of them, in order. Each new one ends the oldest, so clients that stay silent keep nobody out.
-    newest: VecDeque<AbortHandle>,
+    /// The same by their clients' addresses, the oldest first.
+    agreeing: Vec<(IpAddr, AbortHandle)>,
 }
 
 impl Accepting {
@@ -153,14 +153,13 @@ impl Accepting {
         // Without it the connection works, but slower.
         drop(stream.set_nodelay(true));
         let Some(credentials) = self.credentials.clone() else { return self.admit(Either::Left(stream), from, None) };
-        self.newest.push_back(self.handshakes.spawn(async move {
+        let handshake = self.handshakes.spawn(async move {
             let agreed = tokio::time::timeout(HANDSHAKE, credentials.accept(stream)).await.ok()?;
             let agreed = agreed.inspect_err(|error| tracing::debug!(%from, %error, "a client does not agree on TLS"));
             agreed.ok().map(|(stream, certificate)| (Either::Right(Box::new(stream)), from, certificate))
-        }));
-        if self.newest.len() as u64 > (self.bounds.most / HANDSHAKES).max(1) {
-            self.newest.pop_front()?.abort();
-        }
+        });
+        self.agreeing.push((from.ip(), handshake));
+        bound_handshakes(&mut self.agreeing, (self.bounds.most / HANDSHAKES).max(1));
         None
     }
 
@@ -172,6 +171,23 @@ impl Accepting {
             return None;
         };
         Some(Connection { stream, client: Connected { address: Some(from), certificate }, _place: place })
+    }
+}
+
+/// If there are too many handshakes, ends the oldest one of the address that has the most. So clients that stay silent
+/// keep nobody else out.
+fn bound_handshakes(agreeing: &mut Vec<(IpAddr, AbortHandle)>, most: u64) {
+    agreeing.retain(|(_, handshake)| !handshake.is_finished());
+    if agreeing.len() as u64 <= most {
+        return;
+    }
+    let mut counts = HashMap::<IpAddr, u64>::new();
+    for (address, _) in agreeing.iter() {
+        *counts.entry(*address).or_default() += 1;
+    }
+    let highest = counts.values().max();
+    if let Some(oldest) = agreeing.iter().position(|(address, _)| counts.get(address) == highest) {
+        agreeing.remove(oldest).1.abort();
     }
 }
 
@@ -266,5 +282,16 @@ mod tests {
         let take = |lacks| (1..20).filter_map(|n| bounds.take([10, 0, 0, n].into(), lacks)).collect::<Vec<_>>();
         let (without, with) = (take(true), take(false));
         assert_eq!((without.len(), with.len()), (4, 4));
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_silent_clients_ends_only_its_own_handshakes() {
+        let (replica, flood) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let mut agreeing = Vec::new();
+        for address in [replica].into_iter().chain([flood; 20]) {
+            agreeing.push((address, tokio::spawn(std::future::pending::<()>()).abort_handle()));
+            bound_handshakes(&mut agreeing, 3);
+        }
+        assert_eq!(agreeing.iter().map(|(address, _)| *address).collect::<Vec<_>>(), [replica, flood, flood]);
     }
 }

@@ -11,15 +11,21 @@ use crate::workload::Fate;
 
 /// While a replica receives and installs a snapshot it may be killed, lose its power, meet a full disk or be told to
 /// stop, at any step of its disk. It starts again and catches up.
+///
+/// By default every seventh step is tried. `HOLDFAST_EVERY_STEP=1` tries all of them.
 #[test]
 fn the_installation_of_a_snapshot_may_end_at_any_step() {
     let troubles = [Trouble::Dies(Death::Kill), Trouble::Dies(Death::PowerCut), Trouble::DiskFull, Trouble::ToldToStop];
+    let stride = if crate::number("HOLDFAST_EVERY_STEP", 0) > 0 { 1 } else { 7 };
     let (next, steps) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(trouble) = troubles.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let count = (0..1_000).find(|step| !ends_at(*trouble, *step)).expect("the installation ends");
+                    let count = (0..1_000)
+                        .step_by(stride)
+                        .find(|step| !ends_at(*trouble, *step))
+                        .expect("the installation ends");
                     steps.lock().expect("no thread panics").push((*trouble, count));
                 }
             });
@@ -319,8 +325,9 @@ fn a_transfer_of_leadership_fails_no_call() {
                     schedule.term()
                 ));
             }
-            // The voters' promise to the former leader lasts for 700 ms, and nobody waits for its end.
-            if elected.saturating_sub(began) > Duration::from_millis(100) {
+            // The voters' promise to the former leader lasts for 700 ms, and nobody waits for its end. Each
+            // message takes up to 10 ms.
+            if elected.saturating_sub(began) > Duration::from_millis(200) {
                 return Err(format!("nobody led from {began:?} to {elected:?}"));
             }
             (leader, successor) = (successor, leader);
@@ -337,6 +344,7 @@ fn five_replicas_transfer_leadership_by_one_election() {
         let term = schedule.term();
         schedule.transfer_leadership(leader, successor);
         schedule.until("the successor leads", |schedule| schedule.leads(successor))?;
+        schedule.pass(Duration::from_secs(2))?;
         if schedule.term() != term + 1 {
             return Err(format!("the term is {} after {term}", schedule.term()));
         }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::raft::v1 as pb;
+use openraft::RaftState;
 
 use super::change::{late, refused};
 use crate::election::Leadership;
@@ -41,22 +42,15 @@ impl LeadershipTransfer {
     /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced. If the successor
     /// fails after this replica has resigned, the group elects a leader as it does after a crash.
     pub(crate) async fn run(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
+        self.outlast_own_promise(deadline).await?;
         let (node, member) = self.successor(to, deadline).await?;
         if node == self.node {
             return Ok(());
         }
-        let state = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await;
-        let (vote, elected) = state.or_else(|error| late(error.to_string()))?;
+        let vote = self.raft.server_metrics().borrow().vote;
         let both = BTreeSet::from([self.node, node]);
         let are_quorum =
             self.members.voter_sets().iter().all(|voters| voters.intersection(&both).count() > voters.len() / 2);
-        let promise = self.election_min + MARGIN;
-        // A new leader has made the same promise to itself. It serves on until that has run out.
-        if let Some(free) = elected.map(|elected| elected + promise).filter(|_| are_quorum)
-            && tokio::time::timeout_at(deadline.into(), tokio::time::sleep_until(free)).await.is_err()
-        {
-            return late("the leader has only just been elected");
-        }
         let Some(transferring) = self.leadership.begin_transfer() else {
             return refused("leadership is being transferred already");
         };
@@ -66,7 +60,9 @@ impl LeadershipTransfer {
         let caught_up = metrics.wait_for(|metrics| {
             metrics.current_leader != Some(metrics.id) || matched(metrics, node) == metrics.last_log_index
         });
-        if !matches!(tokio::time::timeout_at(deadline.into(), caught_up).await, Ok(Ok(_))) {
+        // Nothing is served meanwhile, so a successor that has failed must not keep the group waiting.
+        let give_up = deadline.min(Instant::now() + self.election_min * 4);
+        if !matches!(tokio::time::timeout_at(give_up.into(), caught_up).await, Ok(Ok(_))) {
             return late(format!("{} is not up to date", member.name));
         }
         if self.leadership.term() != Some(vote.leader_id.term) {
@@ -76,7 +72,7 @@ impl LeadershipTransfer {
         transferring.resign(vote.leader_id.term);
         let elected = async {
             if !are_quorum {
-                tokio::time::sleep(promise).await;
+                tokio::time::sleep(self.election_min + MARGIN).await;
             }
             let mut client = self.peers.messages(&member.address).map_err(|status| status.to_string())?;
             let request = pb::ElectRequest { route: Some(self.peers.route(node)), resigned: Some(wire::ballot(&vote)) };
@@ -89,6 +85,15 @@ impl LeadershipTransfer {
             Ok(Err(why)) => late::<()>(why),
             Err(_) => late("no other replica was elected"),
         }
+    }
+
+    /// A new leader has made the voters' promise to itself. This waits until it can vote for a successor, where its vote
+    /// would be enough. It serves meanwhile.
+    pub(crate) async fn outlast_own_promise(&self, deadline: Instant) -> Result<(), MemberError> {
+        let elected = self.raft.with_raft_state(RaftState::vote_last_modified).await.ok().flatten();
+        let Some(elected) = elected.filter(|_| matches!(self.members.voters().len(), 2 | 3)) else { return Ok(()) };
+        let over = tokio::time::sleep_until(elected + self.election_min + MARGIN);
+        tokio::time::timeout_at(deadline.into(), over).await.or_else(|_| late("the leader has only just been elected"))
     }
 
     /// The first of the candidates that answers. In an idle group, the log of a voter that is down is as long as any.

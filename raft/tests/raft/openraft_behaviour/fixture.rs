@@ -322,7 +322,11 @@ impl RaftNetwork<TypeConfig> for Peer {
             {
                 Ok(AppendEntriesResponse::Conflict)
             }
-            Peers::TakeNothing if self.target == 4 => Ok(AppendEntriesResponse::PartialSuccess(None)),
+            Peers::TakeNothing if self.target == 4 => {
+                // openraft sends the rest at once, and would never let its other tasks run.
+                tokio::time::sleep(HEARTBEAT / 10).await;
+                Ok(AppendEntriesResponse::PartialSuccess(None))
+            }
             Peers::Follow | Peers::Lack | Peers::FailSnapshots | Peers::TakeNothing => {
                 Ok(AppendEntriesResponse::Success)
             }
