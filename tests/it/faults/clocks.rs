@@ -5,7 +5,9 @@ use std::process::Command;
 
 use holdfast_api::Client;
 use holdfast_api::v1::command::Action;
-use holdfast_api::v1::{ListPoolsRequest, Pool, PutPool, Reference, ReleaseReservation, Reserve, ReserveSpec};
+use holdfast_api::v1::{
+    Grant, ListPoolsRequest, Owner, Pool, PutPool, Reference, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec,
+};
 
 use super::ask::{grant, named, only, propose, put_pool, release};
 use super::group::{Group, eventually};
@@ -61,7 +63,18 @@ async fn retain(client: &Client, pool: &str, when_deleted: &str) {
         ..ReserveSpec::default()
     };
     let reserve = Action::Reserve(Reserve { id: id.clone(), uid: pool.to_owned(), spec: Some(spec) });
-    for action in [reserve, Action::ReleaseReservation(ReleaseReservation { id, uid: pool.to_owned() })] {
+    // Only an ordinal that has had a Pod is retained (R6.5).
+    let pod = Reference { namespace: "db".to_owned(), ..named("Pod", &format!("{pool}-0")) };
+    let owner = Owner {
+        namespace: pod.namespace.clone(),
+        name: pod.name.clone(),
+        uid: pod.name.clone(),
+        stateful_set: id.clone().map(|id| Reference { ordinal: Some(0), ..id }),
+        ..Owner::default()
+    };
+    let bind = Action::Grant(Grant { owner: Some(owner), pools: vec![pool.to_owned()], ..Grant::default() });
+    let unbind = Action::ReleaseGrant(ReleaseGrant { uid: pod.name.clone(), owner: Some(pod), revision: None });
+    for action in [reserve, bind, unbind, Action::ReleaseReservation(ReleaseReservation { id, uid: pool.to_owned() })] {
         let answer = client.propose_repeatedly(propose([action])).await.expect("a group that is whole");
         only(answer).expect("it is not refused");
     }
