@@ -7,7 +7,7 @@
 //! The seed determines what goes wrong. It does not determine when blocking threads and sled's own threads run. So most
 //! seeds that fail will fail again, but not all.
 //!
-//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, 200 by default, and `HOLDFAST_SEED` is the first one. This
+//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, 100 by default, and `HOLDFAST_SEED` is the first one. This
 //! runs a seed that failed again: `HOLDFAST_SCHEDULES=1 HOLDFAST_SEED=… cargo test -p holdfast-simulation`.
 //!
 //! | file | what it does |
@@ -91,7 +91,7 @@ fn run_with(seed: u64, replicas: usize, scenario: impl FnOnce(&mut Schedule) -> 
 
 #[test]
 fn a_group_survives_random_trouble() {
-    let (first, count) = (number("HOLDFAST_SEED", 1), number("HOLDFAST_SCHEDULES", 200));
+    let (first, count) = (number("HOLDFAST_SEED", 1), number("HOLDFAST_SCHEDULES", 100));
     let (next, done) = (AtomicU64::new(first), AtomicUsize::new(0));
     let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {

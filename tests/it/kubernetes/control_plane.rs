@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::net::TcpStream;
 use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
@@ -427,10 +427,19 @@ impl ControlPlane {
         servers.map(most_memory_of).sum()
     }
 
-    /// The API server's record of the requests of ServiceAccounts so far.
-    pub fn audit(&self) -> Vec<Value> {
-        let text = fs::read_to_string(self.directory.join("audit.log")).expect("there is a record");
-        // The last line may be incomplete.
+    /// How many bytes the API server's record of requests has so far.
+    pub fn audit_length(&self) -> u64 {
+        fs::metadata(self.directory.join("audit.log")).expect("there is a record").len()
+    }
+
+    /// The requests of ServiceAccounts that were recorded since the record had this length.
+    pub fn audit_since(&self, length: u64) -> Vec<Value> {
+        let mut record = BufReader::new(fs::File::open(self.directory.join("audit.log")).expect("there is a record"));
+        // A line may have been incomplete then, and the last one may be now.
+        if let Some(last_byte) = length.checked_sub(1) {
+            record.seek(SeekFrom::Start(last_byte)).and_then(|_| record.skip_until(b'\n')).expect("it is read");
+        }
+        let text = io::read_to_string(record).expect("it is read");
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
         whole.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
     }
@@ -571,6 +580,8 @@ fn api_server_args(directory: &Path, etcd: &str, address: &str) -> Vec<String> {
         format!("--service-account-key-file={}", file("service-accounts.pub")),
         format!("--service-account-signing-key-file={}", file("service-accounts.key")),
         format!("--token-auth-file={}", file("tokens.csv")),
+        // One file has the whole record, so that a place in it stays valid.
+        "--audit-log-maxsize=100000".to_owned(),
         "--authorization-mode=Node,RBAC".to_owned(),
         // It reaches the kubelets by address, because no server knows the names of Nodes.
         "--kubelet-preferred-address-types=InternalIP".to_owned(),

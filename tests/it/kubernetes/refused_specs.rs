@@ -5,6 +5,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use super::harness::{Fixture, Harness, Kind, PATIENCE, egress, external_pool, node, range};
+use crate::fixtures::manifests;
 
 /// A policy that keeps everybody from writing an address into an Egress of the pool `refused`.
 struct Policy {
@@ -100,18 +101,22 @@ async fn an_egress_whose_spec_a_policy_protects_has_a_status_that_says_so() {
 /// A refused object is looked at again and again, because its reason may be gone. That must not fill the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pool_that_stays_refused_makes_no_entries_of_the_log() {
-    const LOOKS: u64 = 10;
+    const LOOKS: u64 = 20;
     let Some(harness) = Harness::start().await else { return };
     let api = &harness.api;
-    api.create(Kind::ExternalIpPool, &external_pool("first", &[range("192.0.2.10", "192.0.2.99")])).await;
-    harness.condition(Kind::ExternalIpPool, "first", "Ready", "True", "InForce").await;
+    harness.seen().await;
+    let declared = manifests(
+        "{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: second}, spec: {ipRanges: \
+         [{cidr: 192.0.2.128/25}], nodeSelector: {}}}",
+    );
+    harness.group.holdfast(&["apply", "-f", declared.path().to_str().expect("text")]).expect(0);
     api.create(Kind::ExternalIpPool, &external_pool("second", &[range("192.0.2.10", "192.0.2.10")])).await;
-    harness.condition(Kind::ExternalIpPool, "second", "Ready", "False", "PoolOverlap").await;
+    harness.condition(Kind::ExternalIpPool, "second", "Ready", "False", "OtherSource").await;
     let before = harness.rows().await.index;
     for look in 1..=LOOKS {
         let spec = json!({"spec": {"ipRanges": [range("192.0.2.10", &format!("192.0.2.{}", 10 + look))]}});
         api.patch(Kind::ExternalIpPool, "", "second", &spec).await;
-        harness.condition(Kind::ExternalIpPool, "second", "Ready", "False", "PoolOverlap").await;
+        harness.condition(Kind::ExternalIpPool, "second", "Ready", "False", "OtherSource").await;
     }
     // The group may have made some entries of its own, such as that of a new leader.
     let made = harness.rows().await.index - before;

@@ -41,6 +41,7 @@ async fn a_token_of_the_service_account_has_exactly_the_rights_of_its_role() {
     apply_base(&control_plane);
     let role = Api::<ClusterRole>::all(control_plane.client().await).get("holdfast").await.expect("is applied");
     let bridge = control_plane.client_of("holdfast", "holdfast").await;
+    let before = control_plane.audit_length();
     let mut granted = 0;
     for rule in role.rules.iter().flatten() {
         let names = rule.resource_names.iter().flatten().map(|name| Some(name.as_str()));
@@ -82,7 +83,7 @@ async fn a_token_of_the_service_account_has_exactly_the_rights_of_its_role() {
         assert!(!may(&bridge, asked).await, "{asked:?}");
     }
     let user = "system:serviceaccount:holdfast:holdfast";
-    let asked = control_plane.audit().iter().filter(|event| event["user"]["username"] == user).count();
+    let asked = control_plane.audit_since(before).iter().filter(|event| event["user"]["username"] == user).count();
     assert!(asked > granted, "each question is in the record: {asked}");
 }
 

@@ -25,8 +25,8 @@ pub struct Fixture {
     pub api: Api,
     control_plane: Exclusive,
     directory: TempDir,
-    /// The number of lines in the audit log that belong to former tests.
-    asked_before: usize,
+    /// The number of bytes in the audit log that belong to former tests.
+    asked_before: u64,
     /// Whether the definitions are Antrea's, without Holdfast's label.
     beside_antrea: bool,
     /// What kubectl does when the test is over, the last first.
@@ -43,7 +43,7 @@ impl Fixture {
         clear(&api).await;
         forget_groups(&api).await;
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let asked_before = control_plane.audit().len();
+        let asked_before = control_plane.audit_length();
         let fixture =
             Fixture { api, control_plane, directory, asked_before, beside_antrea: false, at_end: Mutex::default() };
         fixture.rotate_token().await;
@@ -126,7 +126,7 @@ impl Fixture {
 
     /// The requests of the bridge's user since the test began, each once.
     pub fn asked(&self) -> Vec<Value> {
-        let all = self.control_plane.audit().into_iter().skip(self.asked_before);
+        let all = self.control_plane.audit_since(self.asked_before).into_iter();
         let bridge = all.filter(|event| event["user"]["username"] == USER);
         let mut seen = BTreeSet::new();
         // The log has a watch twice, at its begin and at its end.
