@@ -201,7 +201,8 @@ mod tests {
     fn annotated<T: Watchable>(namespace: &str, name: &str, hash: &str) -> Live {
         let annotations = json!({"kubernetes.io/config.mirror": hash});
         let metadata = json!({"namespace": namespace, "name": name, "uid": "own", "annotations": annotations});
-        let wire = serde_json::from_value(json!({"metadata": metadata, "spec": {}})).expect("is an object");
+        let wire =
+            serde_json::from_value(json!({"metadata": metadata, "spec": {"template": {}}})).expect("is an object");
         T::keep(wire).expect("is kept").1
     }
 
