@@ -22,7 +22,7 @@ use crate::logging;
 use crate::security::to_replicas;
 
 /// How long handing over and finishing what is in flight may take.
-pub const SHUTDOWN: Duration = Duration::from_secs(12);
+const SHUTDOWN: Duration = Duration::from_secs(12);
 // Together with the server's grace period, this must stay below the 30 s after which Kubernetes kills a Pod.
 const _: () = assert!(SHUTDOWN.as_secs() + server::GRACE.as_secs() <= 20);
 /// How long one attempt at the settings may take.

@@ -69,7 +69,7 @@ pub struct DevArgs {
     #[arg(short, long, value_enum, default_value_t, hide_possible_values = true, value_name = "table|json|yaml")]
     output: Format,
     /// What is logged to standard error: error, warn, info, debug, trace, or directives
-    #[arg(long, env = "HOLDFAST_LOG_LEVEL", default_value = "error", value_name = "LEVEL")]
+    #[arg(long, env = "HOLDFAST_LOG_LEVEL", default_value = "error,openraft=off", value_name = "LEVEL")]
     log_level: String,
     /// The form of the log
     #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_enum, default_value = "text")]

@@ -16,7 +16,6 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::cli::DEFAULT_ENDPOINTS;
 use crate::failure::Failure;
 use crate::kubernetes::Bridge;
-use crate::serve::SHUTDOWN;
 
 const NAMES: [&str; 3] = ["dev-1", "dev-2", "dev-3"];
 /// The file of a data directory that has the addresses of its replicas.
@@ -123,8 +122,11 @@ impl Replicas {
     /// Stops all of them, and removes their data if it is temporary.
     pub async fn stop(mut self) -> Result<(), Failure> {
         self.bridges.shutdown().await;
-        let deadline = Instant::now() + SHUTDOWN;
-        join_all(self.nodes.iter().map(|node| node.shutdown(deadline))).await;
+        // Nobody is left to take over. The leader stops first, so that it does not miss its followers.
+        self.nodes.sort_by_key(|node| node.leads_now().is_none());
+        for node in &self.nodes {
+            node.stop().await;
+        }
         self.stop.send_replace(true);
         drop(join_all(self.servers).await);
         match self.directory {

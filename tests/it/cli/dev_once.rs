@@ -34,9 +34,10 @@ fn the_examples_show_blocks_waits_and_egresses_without_a_node() {
 /// Three replicas stop at the end. That is no error, and none is logged.
 #[test]
 fn it_ends_without_an_error_in_the_log() {
-    for level in ["info", "info,openraft=error"] {
-        let ran = dev_once(&["--log-level", level]).expect(0);
-        assert!(!ran.err.contains("ERROR"), "{ran:#?}");
+    // openraft's own lines are off by default, because it calls every slow answer an error.
+    for args in [&[][..], &["--log-level", "info,openraft=off"]] {
+        let ran = dev_once(args).expect(0);
+        assert!(!ran.err.contains("ERROR") && !ran.err.contains("transferring leadership"), "{ran:#?}");
     }
 }
 

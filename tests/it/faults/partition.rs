@@ -59,7 +59,7 @@ impl Partitioned {
         .await
     }
 
-    /// The writes of a replica that the API server received within this time.
+    /// The writes of a replica that the API server received within this time. Each begins with the answer's code.
     fn writes(&self, replica: usize, time: Range<Timestamp>) -> Vec<String> {
         let is_its_own = |event: &Value| event["user"]["extra"][CREDENTIAL][0] == *self.credentials[replica];
         let received = |event: &Value| -> Timestamp {
@@ -67,7 +67,10 @@ impl Partitioned {
         };
         let writes = self.fixture.writes().into_iter();
         let writes = writes.filter(|event| is_its_own(event) && time.contains(&received(event)));
-        writes.map(|event| format!("{} {} {}", received(&event), event["verb"], event["requestURI"])).collect()
+        let line = |it: Value| {
+            format!("{} {} {} {}", it["responseStatus"]["code"], received(&it), it["verb"], it["requestURI"])
+        };
+        writes.map(line).collect()
     }
 
     /// Waits until the objects, their status and the ledger agree as they must. A replica that cannot answer is not
@@ -175,7 +178,7 @@ async fn a_leader_without_a_quorum_writes_nothing() {
 
 /// The leader is paused in the middle of its writes. When it goes on, another has long been elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_paused_writes_nothing_when_it_goes_on() {
+async fn a_leader_that_was_paused_changes_no_object_when_it_goes_on() {
     let Some(fixture) = Fixture::empty().await else { return };
     let cluster = Partitioned::start(fixture).await;
     let api = &cluster.fixture.api;
@@ -193,7 +196,11 @@ async fn a_leader_that_was_paused_writes_nothing_when_it_goes_on() {
     cluster.group.signal(former, Signal::CONT);
     cluster.agree().await;
     cluster.quiescent(None).await;
-    assert_eq!(cluster.writes(former, resumed..Timestamp::MAX), [""; 0]);
+    // A request that its connection had at the pause is still sent. An Event tells what was true then, and the API server
+    // refuses any other write because of its version.
+    let mut accepted = cluster.writes(former, resumed..Timestamp::MAX);
+    accepted.retain(|write| write.starts_with('2') && !write.contains("events.k8s.io"));
+    assert_eq!(accepted, [""; 0]);
 }
 
 /// The same beside Antrea, where the list of a pool has several writers.

@@ -33,7 +33,13 @@ pub(crate) fn next_build() -> PathBuf {
             Some("debug") | None => "dev",
             Some(other) => other,
         };
-        let built = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        // cargo has set these for this test. ring is built again if they change, and so is everything that uses it.
+        let is_of_this_test = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+        for (name, _) in std::env::vars().filter(|(name, _)| is_of_this_test(name)) {
+            cargo.env_remove(name);
+        }
+        let built = cargo
             .args(["build", "--locked", "--bin", "holdfast-next", "--features", "next-rules", "--profile", profile])
             // With these, dependencies have the features that `cargo test --workspace` gave them, and are not built again.
             .args(["--workspace", "--examples"])
