@@ -9,19 +9,4 @@ labels:
   - pairs:
       app.kubernetes.io/name: holdfast
 resources:
-  - rbac.yaml
-  - group
-patches:
-  - patch: |-
-      apiVersion: apps/v1
-      kind: StatefulSet
-      metadata:
-        name: holdfast
-      spec:
-        template:
-          spec:
-            containers:
-              - name: holdfast
-                env:
-                  - name: HOLDFAST_KUBERNETES
-                    value: standalone
+  - standalone

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{Args, ValueEnum};
 use holdfast::wire::{self, Wire};
+use holdfast_api::connection::{Connect, Hosts};
 use holdfast_api::tls::KeyPairFiles;
 use holdfast_bridge::session::Options;
 use holdfast_raft::{Error, NodeConfig};
@@ -52,6 +53,9 @@ pub struct Flags {
     /// The replicas that form the group: NAME=HOST:PORT,... A replica that is not one of them waits to be added
     #[arg(long, env = "HOLDFAST_INITIAL_MEMBERS", value_name = "NAME=HOST:PORT,...")]
     initial_members: Option<String>,
+    /// Connect to these addresses in place of asking DNS for the names of replicas. TLS still checks the names
+    #[arg(long, env = "HOLDFAST_RESOLVE", value_name = "NAME=IP,...")]
+    resolve: Option<String>,
     /// This replica's certificate in PEM form. Without one it accepts connections in plain text, and only on loopback
     #[arg(long, env = "HOLDFAST_CERT_FILE", value_name = "FILE", help_heading = "Security")]
     cert_file: Option<PathBuf>,
@@ -108,6 +112,10 @@ pub struct Flags {
     /// this [default: 512KiB]
     #[arg(long, env = "HOLDFAST_STATUS_RATE", value_name = "SIZE", help_heading = "Kubernetes")]
     status_rate: Option<ByteSize>,
+    /// How often the leader checks that the Kubernetes API still fits the mode, and looks for Warnings to repeat, 1s to
+    /// 1m [default: 1m]
+    #[arg(long, env = "HOLDFAST_RECHECK_PERIOD", value_name = "DURATION", help_heading = "Kubernetes")]
+    recheck_period: Option<String>,
     /// What is logged: error, warn, info, debug, trace, or directives [default: info,openraft=off]
     #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL")]
     log_level: Option<String>,
@@ -260,9 +268,9 @@ impl Flags {
             ($($field:ident)*) => { Flags { config: self.config, $($field: self.$field.or(file.$field)),* } };
         }
         first! {
-            name data_dir listen advertise initial_members cluster_token policy default_capacity
+            name data_dir listen advertise initial_members resolve cluster_token policy default_capacity
             cert_file key_file trusted_ca_file replica_organization roles_file plaintext
-            log_format log_level metrics_listen kubernetes node_grace node_stable status_rate
+            log_format log_level metrics_listen kubernetes node_grace node_stable status_rate recheck_period
             entry_commands entry_bytes waiting_commands waiting_bytes
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             heartbeat election_min election_max file_check
@@ -287,6 +295,7 @@ impl Flags {
         }
         let mut node = NodeConfig::new(name, data_dir, advertise);
         node.initial_members = self.members()?;
+        node.connect = Connect::resolving(self.hosts()?);
         let policy = self.policy.clone().map(Policy::from_message).transpose();
         let policy = policy.map_err(|invalid| refuse("policy", format!("{:?}", invalid.value), &invalid.allowed))?;
         let seed = Seed { policy, default_capacity: self.default_capacity };
@@ -340,10 +349,16 @@ impl Flags {
         if !Options::STATUS_RATES.contains(&status_rate) {
             return Err(refuse("status-rate", format!("{status_rate} bytes"), "64KiB to 1GiB"));
         }
+        let recheck_period =
+            duration("recheck-period", self.recheck_period.clone(), Options::default().recheck_period)?;
+        if !Options::RECHECK_PERIODS.contains(&recheck_period) {
+            return Err(refuse("recheck-period", format!("{recheck_period:?}"), "1s to 1m"));
+        }
         let given = [
             ("node-grace", self.node_grace.as_ref().map(|given| format!("{given:?}"))),
             ("node-stable", self.node_stable.as_ref().map(|given| format!("{given:?}"))),
             ("status-rate", self.status_rate.map(|given| given.to_string())),
+            ("recheck-period", self.recheck_period.as_ref().map(|given| format!("{given:?}"))),
         ];
         for (key, given) in given {
             if self.kubernetes.is_none()
@@ -352,7 +367,13 @@ impl Flags {
                 return Err(refuse(key, given, "only with --kubernetes"));
             }
         }
-        Ok(self.kubernetes.map(|mode| Options { mode: mode.into(), node_grace, node_stable, status_rate }))
+        Ok(self.kubernetes.map(|mode| Options {
+            mode: mode.into(),
+            node_grace,
+            node_stable,
+            status_rate,
+            recheck_period,
+        }))
     }
 
     fn members(&self) -> Result<Vec<(String, String)>, Failure> {
@@ -367,6 +388,11 @@ impl Flags {
             Ok((name.to_owned(), address("initial-members", at.to_owned())?))
         };
         text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(member).collect()
+    }
+
+    fn hosts(&self) -> Result<Hosts, Failure> {
+        let hosts = self.resolve.as_deref().unwrap_or_default().parse::<Hosts>();
+        hosts.map_err(|why| Failure::Usage(format!("resolve: {why} ({})", places("resolve"))))
     }
 
     fn bounds(self, node: &mut NodeConfig) -> Result<(), Failure> {
@@ -458,9 +484,11 @@ mod tests {
             (with(|flags| flags.default_capacity = Some(256)), "default-capacity: 256"),
             (with(|flags| flags.policy = Some("random".into())), "policy: \"random\""),
             (with(|flags| flags.initial_members = Some("a=x:1,b".into())), "initial-members: \"b\""),
+            (with(|flags| flags.resolve = Some("a=b".into())), "resolve: \"a=b\" is not allowed"),
             (with(|flags| flags.heartbeat = Some("soon".into())), "heartbeat: \"soon\""),
             (with(|flags| flags.status_rate = Some(ByteSize::kib(63))), "status-rate: 64512 bytes"),
             (with(|flags| flags.status_rate = Some(ByteSize::gib(2))), "status-rate: 2147483648 bytes"),
+            (with(|flags| flags.recheck_period = Some("2m".into())), "recheck-period: 120s"),
             (
                 with(|flags| flags.status_rate = Some(ByteSize::mib(1))),
                 "status-rate: 1.0 MiB is not allowed: only with",

@@ -1,14 +1,16 @@
 //! The bridge beside a replica: finds the API server, and gives the bridge the ledger of this replica.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast::server::Kubernetes;
 use holdfast_bridge::ledger::{Gap, Ledger, Outcomes, Unproposed};
+use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::Report;
 use holdfast_bridge::session::{self, Options, Unfit};
-use holdfast_bridge::tokens::Tokens;
+use holdfast_bridge::tokens::{NodeTokens, Tokens};
 use holdfast_raft::{Node, ProposeError};
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;
@@ -38,18 +40,19 @@ pub struct Bridge {
     client: kube::Client,
     options: Options,
     report: Arc<Report>,
+    pods: Arc<PodView>,
 }
 
 impl Bridge {
     /// A bridge to the API server of the current kubeconfig, or of the cluster in which this Pod runs.
     pub async fn find(options: Options) -> Result<Bridge, Failure> {
         let (threads, client) = (Threads::start()?, Kubeconfig::default().client().await?);
-        Ok(Bridge { threads, client, options, report: Arc::default() })
+        Ok(Bridge { threads, client, options, report: Arc::default(), pods: Arc::default() })
     }
 
     /// What `holdfast status` shows of it.
     pub fn status(&self) -> Kubernetes {
-        Kubernetes { mode: self.options.mode, report: self.report.clone() }
+        Kubernetes { mode: self.options.mode, report: self.report.clone(), pods: self.pods.clone() }
     }
 
     /// Who a token names, by the same API server.
@@ -57,11 +60,16 @@ impl Bridge {
         Tokens::new(self.client.clone())
     }
 
+    /// Checks the tokens of Nodes with the keys of the same API server, which it keeps in a data directory.
+    pub fn node_tokens(&self, data_dir: &Path) -> NodeTokens {
+        NodeTokens::new(self.client.clone(), data_dir)
+    }
+
     /// Works whenever this replica leads. Ends only if the API server lacks what the mode needs and the group has never
     /// adopted what it says.
     pub async fn run(self, node: Node) -> Unfit {
-        let Bridge { threads, client, options, report } = self;
-        match threads.spawn(session::run(Here(node), client, options, report)).await {
+        let Bridge { threads, client, options, report, pods } = self;
+        match threads.spawn(session::run(Here(node), client, options, report, pods)).await {
             Ok(unfit) => unfit,
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }

@@ -1,5 +1,6 @@
 //! The `holdfast` command: replicas, `dev`, and the verbs that ask a running group. Wiring only.
 
+mod agent;
 mod certs;
 mod cli;
 mod config;
@@ -60,6 +61,8 @@ struct Holdfast {
 enum Verb {
     /// Run a replica of a group
     Serve(Box<config::Flags>),
+    /// Run the agent of a Node, which gets its Pods their addresses
+    Agent(Box<agent::AgentArgs>),
     /// Run three replicas in this process, fed with the manifests of a directory
     Dev(dev::DevArgs),
     /// Make a new group out of what one replica has, if the majority of its group is lost
@@ -88,6 +91,7 @@ async fn run(verb: Option<Verb>) -> Result<(), Failure> {
     match verb {
         None => cli::say(command().render_long_help()),
         Some(Verb::Serve(flags)) => serve::run(*flags).await,
+        Some(Verb::Agent(args)) => agent::run(*args).await,
         Some(Verb::Dev(args)) => dev::run(args).await,
         Some(Verb::Restore(args)) => restore::run(args).await,
         Some(Verb::Certs(args)) => certs::run(*args).await,

@@ -11,7 +11,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use holdfast::server::Kubernetes;
+use holdfast::server::{Kubernetes, lost_pod_addresses};
 use holdfast_api::tls::Credentials;
 use holdfast_raft::{Node, Phase, Role, Status};
 use holdfast_statemachine::command::StatefulSetId;
@@ -176,8 +176,14 @@ fn of_ledger(registry: &mut Registry, node: &Node) {
     grants.set(node.read(|ledger| ledger.tables().grants().len()) as f64);
     registry.register("grants", "Addresses held", grants);
     let lost = Number::default();
-    lost.set(node.read(|ledger| ledger.tables().lost().len()) as f64);
+    lost.set(lost_pod_addresses(node.store()) as f64);
     registry.register("lost_pod_addresses", "Addresses with which Pods may still run that are gone", lost);
+    let attachments = Number::default();
+    attachments.set(node.read(|ledger| ledger.tables().attachments().len()) as f64);
+    registry.register("attachments", "Interfaces of Pods that have addresses", attachments);
+    let agents = Number::default();
+    agents.set(node.read(|ledger| ledger.tables().agents().len()) as f64);
+    registry.register("agents", "Nodes for which an agent is accepted", agents);
 }
 
 /// How many addresses of an Egress wait, and how many are on no Node.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast::server::Security;
 use holdfast::server::access::{Bindings, Guard};
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
-use holdfast_bridge::tokens::Tokens;
+use holdfast_bridge::tokens::{NodeTokens, Tokens};
 use holdfast_raft::{Connect, Connection};
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info};
@@ -32,10 +32,11 @@ pub struct SecurityConfig {
 
 impl SecurityConfig {
     /// Reads all files.
-    pub fn read(&self, tokens: Option<Tokens>) -> Result<Security, Failure> {
+    pub fn read(&self, tokens: Option<Tokens>, node_tokens: Option<NodeTokens>) -> Result<Security, Failure> {
         let files = CredentialFiles { authorities: self.authorities.clone(), own: Some(self.own.clone()) };
         let credentials = Credentials::read(files).map_err(|error| Failure::Usage(error.to_string()))?;
-        let guard = Guard { replicas: self.replicas.clone(), bindings: RwLock::new(self.bindings()?), tokens };
+        let guard =
+            Guard { replicas: self.replicas.clone(), bindings: RwLock::new(self.bindings()?), tokens, node_tokens };
         Ok(Security { credentials: Arc::new(credentials), guard: Arc::new(guard) })
     }
 
@@ -44,9 +45,18 @@ impl SecurityConfig {
         read.map(Option::unwrap_or_default).map_err(|error| Failure::Usage(error.to_string()))
     }
 
-    /// Reads the files again whenever they change, until the future is dropped. After an error, what was read before
-    /// stays in use.
+    /// Reads the files and the keys of tokens again whenever they change, until the future is dropped. After an error,
+    /// what was read before stays in use.
     pub async fn refresh(self, security: Security) {
+        let keys = async {
+            if let Some(node_tokens) = &security.guard.node_tokens {
+                node_tokens.refresh().await;
+            }
+        };
+        futures::future::join(self.refresh_files(&security), keys).await;
+    }
+
+    async fn refresh_files(&self, security: &Security) {
         let mut ticks = tokio::time::interval(REFRESH);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -76,13 +86,14 @@ impl SecurityConfig {
     }
 }
 
-/// Connections to the other replicas. Their certificates must name the same group as this one's.
-pub fn to_replicas(security: &Security) -> Connect {
+/// TLS over `below` to the other replicas. Their certificates must name the same group as this one's.
+pub fn to_replicas(security: &Security, below: Connect) -> Connect {
     let security = security.clone();
     Connect::new(move |address| {
-        let security = security.clone();
+        let (security, below) = (security.clone(), below.clone());
         Box::pin(async move {
-            let stream = security.credentials.connect(&address, Some(&security.guard.replicas)).await?;
+            let stream = below.open(address.clone()).await?;
+            let stream = security.credentials.secure(stream, &address, Some(&security.guard.replicas)).await?;
             Ok(Box::new(stream) as Box<dyn Connection>)
         })
     })

@@ -52,9 +52,10 @@ pub async fn run(flags: Flags) -> Result<(), Failure> {
     let name = config.node.name.clone();
     let mut node_config = config.node;
     let tokens = bridge.as_ref().map(Bridge::tokens);
-    let security = config.security.as_ref().map(|files| files.read(tokens)).transpose()?;
+    let node_tokens = bridge.as_ref().map(|bridge| bridge.node_tokens(&node_config.data_dir));
+    let security = config.security.as_ref().map(|files| files.read(tokens, node_tokens)).transpose()?;
     if let Some(security) = &security {
-        node_config.connect = to_replicas(security);
+        node_config.connect = to_replicas(security, node_config.connect.clone());
     } else if !config::is_loopback(&config.listen) {
         warn!(listen = %config.listen, "connections are in plain text: whoever reaches this port may do everything");
     }

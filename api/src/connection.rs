@@ -1,7 +1,10 @@
 //! Connections between clients and replicas, and among replicas.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +37,37 @@ pub async fn open(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// The addresses of hosts for which DNS is not asked. They are written as `NAME=IP,...`.
+#[derive(Clone, Debug, Default)]
+pub struct Hosts(BTreeMap<String, IpAddr>);
+
+impl Hosts {
+    /// Where `host:port` is, if the host is one of these.
+    fn resolve(&self, address: &str) -> Option<SocketAddr> {
+        let (name, port) = address.rsplit_once(':')?;
+        Some(SocketAddr::new(*self.0.get(&name.to_ascii_lowercase())?, port.parse().ok()?))
+    }
+}
+
+impl FromStr for Hosts {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Hosts, String> {
+        let mut hosts = BTreeMap::new();
+        for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+            let refused = || format!("{item:?} is not allowed: NAME=IP without ports, comma-separated, each name once");
+            let (name, ip) = item.split_once('=').ok_or_else(refused)?;
+            let ip: IpAddr = ip.trim().parse().map_err(|_| refused())?;
+            let name = name.trim().to_ascii_lowercase();
+            let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+            if !is_name || hosts.insert(name, ip).is_some() {
+                return Err(refused());
+            }
+        }
+        Ok(Hosts(hosts))
+    }
+}
+
 /// How connections are opened. The default is plain TCP.
 #[derive(Clone)]
 pub struct Connect(Arc<Dial>);
@@ -47,12 +81,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 impl Default for Connect {
     fn default() -> Connect {
-        Connect::new(|address| {
-            Box::pin(async move {
-                let stream = open(&address).await?;
-                Ok(Box::new(stream) as Box<dyn Connection>)
-            })
-        })
+        Connect::resolving(Hosts::default())
     }
 }
 
@@ -62,6 +91,17 @@ impl Connect {
         dial: impl Fn(String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>> + Send + Sync + 'static,
     ) -> Connect {
         Connect(Arc::new(dial))
+    }
+
+    /// Opens TCP connections, and asks DNS only for other hosts than these. TLS above it still checks the host's name.
+    pub fn resolving(hosts: Hosts) -> Connect {
+        Connect::new(move |address| {
+            let address = hosts.resolve(&address).map_or(address, |resolved| resolved.to_string());
+            Box::pin(async move {
+                let stream = open(&address).await?;
+                Ok(Box::new(stream) as Box<dyn Connection>)
+            })
+        })
     }
 
     /// Opens a connection to `host:port`.
@@ -83,5 +123,31 @@ impl Connect {
 impl fmt::Debug for Connect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Connect")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_are_read_from_a_list_and_a_wrong_item_is_named() {
+        let hosts: Hosts = " a.svc=10.0.0.1,\n B = fd00::2, ".parse().expect("is right");
+        assert_eq!(hosts.resolve("A.svc:1"), "10.0.0.1:1".parse().ok());
+        assert_eq!(hosts.resolve("b:2"), "[fd00::2]:2".parse().ok());
+        assert_eq!(hosts.resolve("c:3"), None);
+        for item in ["b", "=10.0.0.2", "b=$(HOST)", "b=10.0.0.2:1", "b:1=10.0.0.2", "a=10.0.0.2"] {
+            let why = format!("a=10.0.0.1,{item}").parse::<Hosts>().expect_err(item);
+            assert!(why.starts_with(&format!("{item:?} is not allowed: NAME=IP")), "{why}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_to_a_listed_host_goes_to_its_address() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let port = listener.local_addr().expect("it is bound").port();
+        let connect = Connect::resolving("replica.invalid=127.0.0.1".parse().expect("is right"));
+        let _stream = connect.open(format!("replica.invalid:{port}")).await.expect("it listens");
+        listener.accept().await.expect("a connection");
     }
 }

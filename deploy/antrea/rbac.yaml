@@ -1,5 +1,5 @@
 # These are exactly the rights that the bridge uses in mode `antrea`.
-# They are the part of deploy/rbac.yaml that concerns StatefulSets, IPPools and Reservations.
+# They are the part of deploy/standalone/rbac.yaml that concerns StatefulSets, IPPools and Reservations.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -6,15 +6,29 @@ image: holdfast:0.1.0
 # The size of each replica's volume, and its class. Without a class, the cluster's default is used.
 storage: 4Gi
 storageClass: ""
-# Who may do what, as in deploy/group/roles.yaml. These replace what is there.
+# Who may do what, as in deploy/group/roles.yaml. These replace what is there, but the agents keep their role.
 roles: {}
 # More options of `holdfast serve`, by their variables, such as HOLDFAST_NODE_GRACE: 30s
 options: {}
 # These replace the resources of the replicas' container.
 resources: {}
-# Fields of the spec of every Pod, such as nodeSelector, tolerations and imagePullSecrets
+# Fields of the spec of every Pod, such as nodeSelector and tolerations. The agents take only imagePullSecrets.
 pod: {}
 # cert-manager makes the certificates, in place of a Job.
 certManager: false
 # Metrics and alerts for the Prometheus Operator
 prometheus: false
+# The replicas and the Job run in the network of their Node, even if it is not ready, and need no DNS.
+# Set this if the agents serve the default network of Pods. Agents for second networks do not need it.
+hostNetwork: false
+agent:
+  # An agent on every Node gives Pods their addresses: docs/pods.md. It needs the mode `standalone`.
+  enabled: false
+  # The files of the ConfigMap holdfast-networks by name, each as text or as an object.
+  # Without any, the agents wait until you create that ConfigMap.
+  networks: {}
+  # The directories of a Node in which the container runtime looks for CNI plugins and their configuration
+  cniBinDir: /opt/cni/bin
+  cniConfDir: /etc/cni/net.d
+  # Fields of the spec of the agents' Pods, such as nodeSelector
+  pod: {}

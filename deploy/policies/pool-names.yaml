@@ -1,5 +1,5 @@
-# If a Namespace has the annotation holdfast.dev/allowed-pools, its StatefulSets name no other pools than these.
-# A StatefulSet that named another one before can still be changed otherwise.
+# If a Namespace has the annotation holdfast.dev/allowed-pools, its StatefulSets and Pods name no other pools than these.
+# An object that named another one before can still be changed otherwise.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -11,18 +11,34 @@ spec:
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
         resources: [statefulsets]
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [pods]
+  matchConditions:
+    # The template of these Pods was checked. Anybody can write an owner reference, so the user counts too.
+    # Without --use-service-account-credentials, all controllers are the second user.
+    - name: not-by-the-statefulset-controller
+      expression: >-
+        !(request.userInfo.username in
+        ['system:serviceaccount:kube-system:statefulset-controller', 'system:kube-controller-manager'] &&
+        object.metadata.?ownerReferences.orValue([]).exists(owner, owner.kind == 'StatefulSet'))
   variables:
     # A match condition would not do: the API server does not show it the Namespace.
     - name: limit
       expression: namespaceObject.metadata.?annotations[?'holdfast.dev/allowed-pools'].orValue('*')
     - name: allowed
       expression: variables.limit.split(',').map(name, name.trim())
+    # dyn() lets the API server's type check accept a field that only one of the two kinds has.
     - name: named
-      expression: object.spec.template.?metadata.?annotations[?'ipam.antrea.io/ippools'].orValue('')
+      expression: >-
+        (request.kind.kind == 'Pod' ? dyn(object) : dyn(object).spec.template)
+        .?metadata.?annotations[?'ipam.antrea.io/ippools'].orValue('')
     - name: before
       expression: >-
         oldObject == null ? '' :
-        oldObject.spec.template.?metadata.?annotations[?'ipam.antrea.io/ippools'].orValue('')
+        (request.kind.kind == 'Pod' ? dyn(oldObject) : dyn(oldObject).spec.template)
+        .?metadata.?annotations[?'ipam.antrea.io/ippools'].orValue('')
     - name: others
       expression: >-
         variables.named.split(',').map(name, name.trim()).filter(name, name != '' && !(name in variables.allowed))

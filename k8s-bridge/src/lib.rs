@@ -13,6 +13,7 @@
 //! | [`status`] | ledger → object, pure |
 //! | `requests` | deadlines, backoff and budgets of requests |
 //! | `watch` | API server → cache and work queues |
+//! | [`pods`] | what a Pod asks for when its Node starts it |
 //! | `events` | Events about objects |
 //! | `reconcile` | objects → ledger |
 //! | `mirror` | ledger → objects |
@@ -35,6 +36,7 @@ pub mod manifests;
 mod mirror;
 mod object_ref;
 pub mod objects;
+pub mod pods;
 pub mod preflight;
 mod problem;
 pub mod reasons;

@@ -20,8 +20,8 @@ use crate::reasons::EventReason;
 use crate::term_ledger::TermLedger;
 use crate::watch::Objects;
 
-/// The time between two looks.
-const PERIOD: Duration = Duration::from_mins(1);
+/// How far a new leader looks back. It is the longest time between two looks of the former one.
+const LOOK_BACK: Duration = Duration::from_mins(1);
 /// The most reservations that are read at once, because no entry is applied meanwhile.
 const CHUNK: usize = 1_000;
 
@@ -38,13 +38,13 @@ impl<L: Ledger> Reminders<L> {
         Reminders { ledger, objects, feedback }
     }
 
-    /// Tells people again whenever it is time, until the future is dropped.
-    pub async fn run(self) {
+    /// Tells people again whenever it is time, until the future is dropped. It looks once in each `period`.
+    pub async fn run(self, period: Duration) {
         // The former leader may have lost what was due just before the end of its term. If it did not, the API server
         // refuses the same Event.
-        let mut after = Timestamp::now() - PERIOD;
+        let mut after = Timestamp::now() - LOOK_BACK;
         loop {
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(period).await;
             let now = Timestamp::now();
             self.remind(after, now).await;
             after = now;

@@ -29,7 +29,7 @@ pub struct HistoryArgs {
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 struct Of {
-    /// An address: its holders, and its Nodes if it was an Egress's
+    /// An address: its holders, its attachments, and its Nodes if it was an Egress's
     #[arg(value_parser = address)]
     address: Option<IpAddr>,
     /// A named owner: the addresses that it held
@@ -38,10 +38,10 @@ struct Of {
     /// An Egress: the addresses that it held and where they were
     #[arg(long)]
     egress: Option<String>,
-    /// A Node: the Egress addresses that it carried
+    /// A Node: the Egress addresses that it carried, and its attachments
     #[arg(long)]
     node: Option<String>,
-    /// A Pod, NAMESPACE/NAME: the addresses that it held and its ordinals
+    /// A Pod, NAMESPACE/NAME: the addresses that it held, its ordinals and its attachments
     #[arg(long)]
     pod: Option<Namespaced>,
     /// A StatefulSet, NAMESPACE/NAME, with --ordinal: its addresses and Pods

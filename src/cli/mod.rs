@@ -95,7 +95,7 @@ Examples:
     Reservation(Noun<reservation::ReservationVerb>),
     /// Egresses: their addresses and Nodes
     Egress(Noun<egress::EgressVerb>),
-    /// Nodes: how many Egress addresses each carries, and which are off
+    /// Nodes: their Egress addresses and attachments, and which are off
     Node(Noun<node::NodeVerb>),
     /// Give an address to anything with a name, and list who holds what
     #[command(after_help = "\

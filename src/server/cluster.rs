@@ -20,6 +20,7 @@ use tonic::{Extensions, Request, Response, Status};
 use super::access::{Audit, Caller};
 use super::deadline::deadline;
 use super::kubernetes::Kubernetes;
+use super::lost_pods::lost_pod_addresses;
 use super::replica::Replica;
 use super::status;
 use crate::wire::words::time;
@@ -297,7 +298,7 @@ impl<R: Replica> Service for ClusterService<R> {
             members: items,
             kubernetes,
             certificate_expires: self.credentials.as_ref().map(|credentials| expiry(credentials)),
-            lost_pod_addresses: store.read(|ledger| ledger.tables().lost().len()) as u64,
+            lost_pod_addresses: lost_pod_addresses(&store) as u64,
         }))
     }
 

@@ -218,7 +218,14 @@ fn in_blocks(shown: &v1::Reservation, former: u32) -> String {
 
 fn of_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanation> {
     let (_, uid) = ledger.recorded(&ObjectId::Pod(namespace.clone(), name.clone()))?;
-    let addresses = views::all_held(ledger, ledger.addresses_of_pod(namespace, name, &uid));
+    let mut addresses: BTreeSet<_> = ledger.addresses_of_pod(namespace, name, &uid).into_iter().collect();
+    // A bound Pod holds the addresses of its other interfaces itself.
+    for (address, row) in ledger.held_by_pod(namespace, name) {
+        if matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == uid) {
+            addresses.insert(address);
+        }
+    }
+    let addresses = views::all_held(ledger, addresses);
     let bound = ledger.bound_to(namespace, name).and_then(|(id, held)| Some((id, *held.keys().next()?)));
     let holds = holds(&addresses);
     let text = match bound {
@@ -278,7 +285,11 @@ fn of_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
         _ if shown.carried >= shown.capacity => "; it gets no more, since that is all that it may carry",
         _ => "",
     };
-    let text =
+    let mut text =
         format!("is {}, and carries {} of {} Egress addresses{takes}", shown.state, shown.carried, shown.capacity);
+    if shown.agent {
+        let attachments = ledger.tables().attachments_on(name).count() as u64;
+        text = format!("{text}; it has an agent and {}", counted(attachments, "attachment", "attachments"));
+    }
     Some(v1::Explanation { addresses, ..about("Node", name, text) })
 }

@@ -8,8 +8,9 @@ use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, LostPod};
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, Range, pool_spec};
 
+use super::lost_pods::is_gone;
 use super::views::{self, Unplaced};
-use crate::wire::words::time;
+use crate::wire::words::{interface_of, time};
 
 /// The explanation of a thing. The text continues a sentence that begins with its name.
 pub fn about(kind: &str, name: &impl ToString, text: impl std::fmt::Display) -> v1::Explanation {
@@ -31,6 +32,13 @@ pub fn of_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
         Some(row) => of_held(ledger, address, row),
         None => of_free(ledger, address),
     };
+    // An address stays kept if its pool goes: R19.11.
+    if explanation.addresses.is_empty()
+        && ledger.pool_with(address).is_none()
+        && let Some(users) = users(ledger, address)
+    {
+        explanation.text = format!("{}; {users}", explanation.text);
+    }
     // The ledger does not grant static addresses, so an Egress may use one whatever is true of it otherwise.
     let egresses = ledger.tables().egresses().iter();
     for (name, _) in
@@ -51,8 +59,8 @@ fn of_held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation 
     if let Some(kept) = views::kept(ledger, &row.holder) {
         text = format!("{text}; the ordinal is {kept}");
     }
-    if let Some(lost) = lost_pods(ledger, address) {
-        text = format!("{text}; {lost}");
+    if let Some(users) = users(ledger, address) {
+        text = format!("{text}; {users}");
     }
     let mut nodes = Vec::new();
     if let Holder::Egress { name } = &row.holder
@@ -114,7 +122,7 @@ fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
     let last = "others get it only when nothing else is left";
     match ledger.tables().cooling().get(&address) {
         Some(CoolingRow { until: None, former, .. }) => {
-            let why = lost_pods(ledger, address).unwrap_or_default();
+            let why = users(ledger, address).unwrap_or_default();
             return format!("of {pool} is kept from all but its former holder, {former}, since {why}");
         }
         Some(CoolingRow { until: Some(until), strict: true, former, .. }) => {
@@ -131,6 +139,21 @@ fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
         Some(id) => format!("of {pool} is free, and headroom of StatefulSet {id}: {last}"),
         None => format!("of {pool} is free"),
     }
+}
+
+/// The attachments and the lost Pods of an address, if it has any. It is kept for them when it is freed: R19.9.
+fn users(ledger: &Ledger, address: IpAddr) -> Option<String> {
+    let attached = ledger.attachments_of(address).map(|(id, row)| {
+        let ends = if is_gone(ledger, &row.pod) {
+            ", and that Pod is gone or finished; the attachment ends when the Node's agent reports the end of the \
+             sandbox, or when the Node is deleted, out of service or fenced"
+        } else {
+            ""
+        };
+        format!("it is attached to {} as of {}{ends}", interface_of(&row.pod, id), time(row.stamp.at))
+    });
+    let all: Vec<String> = attached.chain(lost_pods(ledger, address)).collect();
+    (!all.is_empty()).then(|| all.join("; "))
 }
 
 /// Which Pods that are gone may still run with an address, and what ends that: R19.6.

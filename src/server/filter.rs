@@ -16,10 +16,9 @@ pub fn concerns(event: &Event, subject: &Subject) -> bool {
         || match subject {
             Subject::Address(address) => address_of(event) == Some(*address),
             Subject::Pool(..) => pool_of(event).is_some_and(|pool| subject.is_pool(pool)),
-            Subject::Reservation(id, _) => ordinal_of(event).is_some_and(|(of, _)| of == id),
+            Subject::Reservation(id, _) => reservation_of(event) == Some(id),
             Subject::Pod(namespace, name) => {
-                let bound = ordinal_of(event).and_then(|(_, pod)| pod);
-                bound.is_some_and(|pod| pod.namespace == *namespace && pod.name == *name)
+                pod_of(event).is_some_and(|pod| pod.namespace == *namespace && pod.name == *name)
             }
             Subject::Egress(name) => egress_of(event) == Some(name),
             Subject::Node(name) => nodes_of(event).contains(&Some(name)),
@@ -54,6 +53,8 @@ fn address_of(event: &Event) -> Option<IpAddr> {
         | Event::Placed { address, .. }
         | Event::Unplaced { address, .. }
         | Event::Pinned { address, .. }
+        | Event::Attached { address, .. }
+        | Event::Detached { had: Some((address, _)), .. }
         | Event::Conflict(Conflict { address, .. }) => Some(*address),
         _ => None,
     }
@@ -81,10 +82,19 @@ fn pool_of(event: &Event) -> Option<&PoolId> {
     }
 }
 
-fn ordinal_of(event: &Event) -> Option<(&StatefulSetId, Option<&PodRef>)> {
+fn reservation_of(event: &Event) -> Option<&StatefulSetId> {
     match event {
-        Event::Bound { id, pod, .. } | Event::Unbound { id, pod, .. } => Some((id, Some(pod))),
-        Event::Retained { id, .. } => Some((id, None)),
+        Event::Bound { id, .. } | Event::Unbound { id, .. } | Event::Retained { id, .. } => Some(id),
+        _ => None,
+    }
+}
+
+fn pod_of(event: &Event) -> Option<&PodRef> {
+    match event {
+        Event::Bound { pod, .. }
+        | Event::Unbound { pod, .. }
+        | Event::Attached { pod, .. }
+        | Event::Detached { had: Some((_, pod)), .. } => Some(pod),
         _ => None,
     }
 }
@@ -100,7 +110,11 @@ fn nodes_of(event: &Event) -> [Option<&Name>; 2] {
     match event {
         Event::Placed { from, to, .. } => [from.as_ref(), Some(to)],
         Event::Unplaced { from, .. } => [Some(from), None],
-        Event::Drained { node, .. } | Event::Fenced { node } => [Some(node), None],
+        Event::Drained { node, .. }
+        | Event::Fenced { node }
+        | Event::AgentAccepted { node, .. }
+        | Event::AgentRemoved { node } => [Some(node), None],
+        Event::Attached { id, .. } | Event::Detached { id, .. } => [Some(&id.node), None],
         Event::PodLost { node, .. } => [node.as_ref(), None],
         _ => [None, None],
     }

@@ -7,7 +7,7 @@ use holdfast_statemachine::{Name, Revision, Source, Store, StoreError};
 
 use super::page::Part;
 use super::views::pod_name;
-use crate::wire::words::time;
+use crate::wire::words::{interface_of, time};
 use crate::wire::{Invalid, Subject, answer, change};
 
 /// The intervals of a subject, the latest first. `before`: only those that began before this revision.
@@ -81,6 +81,17 @@ fn what(subject: &store::Subject) -> v1::Interval {
             address: Some(address.to_string()),
             node: Some(node.to_string()),
             ..of("Placed", format!("Node {node} for Egress {egress}"), &Holder::Egress { name: egress.clone() })
+        },
+        store::Subject::Attached { address, id, pod } => v1::Interval {
+            what: "Attached".to_owned(),
+            text: interface_of(pod, id),
+            address: Some(address.to_string()),
+            node: Some(id.node.to_string()),
+            pod: Some(pod_name(pod)),
+            pod_uid: Some(pod.uid.to_string()),
+            container: Some(id.container.to_string()),
+            interface: Some(id.interface.to_string()),
+            ..v1::Interval::default()
         },
         store::Subject::Bound { id, ordinal, pod } => {
             let holder = Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false };

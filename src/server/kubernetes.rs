@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_api::v1;
 use holdfast_bridge::key::Key;
 use holdfast_bridge::objects::Kind;
+use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::{Phase, Report, State, Watch};
 use holdfast_bridge::session::Mode;
 use holdfast_statemachine::row::AdoptionRow;
@@ -23,6 +24,8 @@ pub struct Kubernetes {
     pub mode: Mode,
     /// The bridge's own account of its state.
     pub report: Arc<Report>,
+    /// The Pods, while this replica leads.
+    pub pods: Arc<PodView>,
 }
 
 impl Kubernetes {

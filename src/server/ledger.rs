@@ -245,6 +245,17 @@ impl<R: Replica> Service for LedgerService<R> {
         Ok(Response::new(v1::ListNodesResponse { header, items, next_page_token }))
     }
 
+    async fn list_attachments(
+        &self,
+        request: Request<v1::ListAttachmentsRequest>,
+    ) -> Answer<v1::ListAttachmentsResponse> {
+        let (metadata, extensions, v1::ListAttachmentsRequest { read, node }) = request.into_parts();
+        Caller::of(&extensions).may_ask_about(Some(&*node).filter(|node| !node.is_empty()))?;
+        let list = |ledger: &Ledger, part: &Part| lists::attachments(ledger, part, &node);
+        let (header, attachments, next_page_token) = self.list(&metadata, read, list).await?;
+        Ok(Response::new(v1::ListAttachmentsResponse { header, attachments, next_page_token }))
+    }
+
     async fn get_settings(&self, request: Request<v1::GetSettingsRequest>) -> Answer<v1::GetSettingsResponse> {
         let (metadata, _, request) = request.into_parts();
         let (header, put) = self.read(&metadata, request.read, |ledger| all(ledger.tables().settings())).await?;

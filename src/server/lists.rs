@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 
 use holdfast_api::v1;
+use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, GrantRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind};
@@ -151,6 +152,18 @@ pub fn nodes(ledger: &Ledger, part: &Part, name: &str) -> Page<v1::Node> {
         cost(key, Some(v1::Node { addresses, ..views::node(ledger, key, row) }))
     });
     part.fill_from(shown, ToString::to_string)
+}
+
+/// Attachments by Node, container and interface; of one Node, if that is given. The token is JSON, because the ledger
+/// takes any text as the id of a container.
+pub fn attachments(ledger: &Ledger, part: &Part, node: &str) -> Result<Page<v1::Attachment>, Invalid> {
+    let after = (!part.after.is_empty()).then(|| serde_json::from_str::<AttachmentId>(&part.after));
+    let after = after.transpose().map_err(|_| part.bad_token())?;
+    let least = optional(node).map(|node| AttachmentId { node, ..AttachmentId::default() });
+    let rows = ledger.tables().attachments().range(behind(after, least));
+    let rows = rows.take_while(|(id, _)| node.is_empty() || *id.node == *node);
+    let shown = rows.map(|(id, row)| cost(id, Some(views::attachment(id, row))));
+    Ok(part.fill_from(shown, |id| serde_json::to_string(id).expect("an id consists of texts")))
 }
 
 /// Addresses held that concern all of these subjects, ascending.

@@ -4,6 +4,7 @@
 //! Each call ends by its deadline, and everything that a client can make large is bounded.
 
 pub mod access;
+mod agents;
 mod cluster;
 mod connections;
 mod deadline;
@@ -15,6 +16,7 @@ mod history;
 mod kubernetes;
 mod ledger;
 mod lists;
+mod lost_pods;
 mod node;
 mod paced;
 mod page;
@@ -34,6 +36,7 @@ use axum::middleware;
 use holdfast_api::FILE_DESCRIPTOR_SET;
 use holdfast_api::connection::WINDOW_BYTES;
 use holdfast_api::tls::Credentials;
+use holdfast_api::v1::agent_server::AgentServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
 use holdfast_api::v1::ledger_server::LedgerServer;
 use holdfast_raft::Node;
@@ -44,10 +47,12 @@ use tonic::transport::Server;
 use tonic_health::server::HealthReporter;
 
 use access::Guard;
+use agents::AgentService;
 use cluster::ClusterService;
 pub use connections::raise_open_files;
 pub use kubernetes::Kubernetes;
 use ledger::LedgerService;
+pub use lost_pods::lost_pod_addresses;
 pub use replica::Replica;
 
 /// Calls in progress on one connection.
@@ -92,7 +97,9 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let peers = node.peer_service();
-    serve_replica(node, kubernetes, security, |routes| routes.add_service(peers), listener, shutdown).await
+    let agents = AgentServer::new(AgentService::new(node.clone(), kubernetes.clone()));
+    let more = |routes: Routes| routes.add_service(peers).add_service(agents);
+    serve_replica(node, kubernetes, security, more, listener, shutdown).await
 }
 
 /// Serves any replica, with more services than those of the contract.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 
 use holdfast_api::v1;
+use holdfast_statemachine::attachment::{AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Retention, StatefulSetId};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
 use holdfast_statemachine::row::{
@@ -356,7 +357,22 @@ pub fn node(ledger: &Ledger, name: &Name, row: &NodeRow) -> v1::Node {
         carried,
         capacity,
         labels: row.labels.to_message(),
+        agent: ledger.tables().agents().contains_key(name),
         addresses: Vec::new(),
+    }
+}
+
+/// An interface of a Pod's sandbox with its addresses.
+pub fn attachment(id: &AttachmentId, row: &AttachmentRow) -> v1::Attachment {
+    v1::Attachment {
+        node: id.node.to_string(),
+        container: id.container.to_string(),
+        interface: id.interface.to_string(),
+        network: row.network.to_string(),
+        pod: pod_name(&row.pod),
+        pod_uid: row.pod.uid.to_string(),
+        addresses: row.addresses.iter().map(|it| it.address.to_string()).collect(),
+        since: time(row.stamp.at),
     }
 }
 

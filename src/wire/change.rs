@@ -4,13 +4,14 @@ use std::net::IpAddr;
 
 use holdfast_api::v1;
 use holdfast_statemachine::adopt::Conflict;
+use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::ObjectId;
-use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::{Cause, Change, Event, Millis, PoolId, Waiting};
 
 use super::answer::{holder, waiting};
-use super::words::{counted, kind_and_name, time};
+use super::words::{counted, interface_of, kind_and_name, time};
 
 /// One change.
 pub fn message(change: &Change) -> v1::Change {
@@ -43,6 +44,32 @@ fn concern(of: &mut v1::Change, address: IpAddr, pool: Option<&PoolId>, held_by:
     of.address = Some(address.to_string());
     of.pool = pool.map(ToString::to_string);
     of.holder = held_by.map(holder);
+}
+
+/// Fills in the Node of an event, and passes the event's name on.
+fn of_node(it: &mut v1::Change, node: &str, event: &'static str) -> &'static str {
+    name(it, ("Node", node));
+    event
+}
+
+fn attachment(it: &mut v1::Change, id: &AttachmentId, had: Option<(IpAddr, &PodRef)>) {
+    (it.container, it.interface) = (Some(id.container.to_string()), Some(id.interface.to_string()));
+    if let Some((address, pod)) = had {
+        name(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
+        concern(it, address, None, None);
+    }
+}
+
+fn attached(it: &mut v1::Change, id: &AttachmentId, address: IpAddr, pod: &PodRef) -> &'static str {
+    attachment(it, id, Some((address, pod)));
+    it.to = Some(id.node.to_string());
+    "Attached"
+}
+
+fn detached(it: &mut v1::Change, id: &AttachmentId, had: Option<&(IpAddr, PodRef)>) -> &'static str {
+    attachment(it, id, had.map(|(address, pod)| (*address, pod)));
+    it.from = Some(id.node.to_string());
+    "Detached"
 }
 
 /// Fills in the fields of an event, and gives its name.
@@ -121,14 +148,12 @@ fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
             concern(it, *address, None, None);
             "Pinned"
         }
-        Event::Drained { node, .. } => {
-            name(it, ("Node", node));
-            "Drained"
-        }
-        Event::Fenced { node } => {
-            name(it, ("Node", node));
-            "Fenced"
-        }
+        Event::Drained { node, .. } => of_node(it, node, "Drained"),
+        Event::Fenced { node } => of_node(it, node, "Fenced"),
+        Event::AgentAccepted { node, .. } => of_node(it, node, "AgentAccepted"),
+        Event::AgentRemoved { node } => of_node(it, node, "AgentRemoved"),
+        Event::Attached { address, id, pod } => attached(it, id, *address, pod),
+        Event::Detached { id, had } => detached(it, id, had.as_ref()),
         Event::Retired { pool, .. } => {
             it.pool = Some(pool.to_string());
             "Retired"
@@ -209,6 +234,13 @@ fn text(event: &Event) -> String {
             format!("Egress {egress}: {address} {}", if *pinned { "pinned" } else { "unpinned" })
         }
         Event::Fenced { node } => format!("Node {node} fenced: nothing runs there any more"),
+        Event::AgentAccepted { node, .. } => format!("the agent of Node {node} is accepted"),
+        Event::AgentRemoved { node } => format!("Node {node} has no agent any more"),
+        Event::Attached { address, id, pod } => format!("{address} attached to {}", interface_of(pod, id)),
+        Event::Detached { id, had: Some((address, pod)) } => {
+            format!("{address} detached from {}", interface_of(pod, id))
+        }
+        Event::Detached { id, had: None } => format!("{id} deleted: it had no address"),
         Event::Drained { node, drained: true } => format!("Node {node} drained"),
         Event::Drained { node, drained: false } => format!("Node {node} no longer drained"),
         Event::Retired { pool, held: 0 } => format!("nothing is left of the retired {pool}"),
@@ -290,6 +322,25 @@ mod tests {
             (shown.event.as_str(), shown.why.as_deref(), shown.to.as_deref()),
             ("Placed", Some("NodeDrained"), Some("b"))
         );
+    }
+
+    #[test]
+    fn an_attachment_is_told_with_its_pod_container_and_node() {
+        let id = AttachmentId { node: "a".into(), container: "0123456789abcdef".into(), interface: "eth0".into() };
+        let pod = PodRef {
+            namespace: "db".into(),
+            name: "pg-0".into(),
+            uid: "u".into(),
+            container_id: None,
+            interface: None,
+        };
+        let address = IpAddr::from([10, 0, 0, 7]);
+        let show = |event| message(&Change { revision: 7, index: 3, at: 0, cause: Cause::Deadline, event });
+        let begun = show(Event::Attached { address, id: id.clone(), pod: pod.clone() });
+        assert_eq!(begun.text, "10.0.0.7 attached to Pod db/pg-0 on Node a (eth0 of container 0123456789abc)");
+        assert_eq!((begun.to.as_deref(), begun.container.as_deref()), (Some("a"), Some("0123456789abcdef")));
+        let ended = show(Event::Detached { id, had: Some((address, pod)) });
+        assert_eq!((ended.from.as_deref(), ended.name.as_deref()), (Some("a"), Some("db/pg-0")));
     }
 
     #[test]

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use holdfast_api::v1;
 use holdfast_bridge::translate::duration;
+use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::{ObjectId, Retention};
+use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::{Millis, Range, address};
 use jiff::Timestamp;
 
@@ -57,6 +59,17 @@ pub fn phases(phase: &str, lanes: &[v1::LaneStatus]) -> String {
 pub fn kind_and_name(object: &ObjectId) -> (String, String) {
     let v1::Reference { kind, namespace, name, .. } = object.to_message();
     (kind, if namespace.is_empty() { name } else { format!("{namespace}/{name}") })
+}
+
+/// The beginning of a container's id, as `crictl pods` shows it.
+pub fn short_id(container: &str) -> String {
+    format!("{container:.13}")
+}
+
+/// `Pod shop/kafka-0 on Node a (eth0 of container 0123456789abc)`.
+pub fn interface_of(pod: &PodRef, id: &AttachmentId) -> String {
+    let AttachmentId { node, container, interface } = id;
+    format!("Pod {}/{} on Node {node} ({interface} of container {})", pod.namespace, pod.name, short_id(container))
 }
 
 #[cfg(test)]

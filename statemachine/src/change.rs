@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::attachment::AttachmentId;
 use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
 use crate::mode::Mode;
@@ -205,7 +206,7 @@ pub enum Event {
         /// Its Node, if that is known.
         node: Option<Name>,
     },
-    /// No lost Pod can run with an address any more: R19.8.
+    /// The lost Pods of an address have ended (R19.8), or the last attachment for which it was kept (R21.20).
     PodsEnded {
         /// The address.
         address: IpAddr,
@@ -216,6 +217,34 @@ pub enum Event {
     Fenced {
         /// The Node.
         node: Name,
+    },
+    /// The agent of a Node was accepted: R21.2.
+    AgentAccepted {
+        /// The Node.
+        node: Name,
+        /// Its boot.
+        boot: Name,
+    },
+    /// A Node has no agent any more: R21.5.
+    AgentRemoved {
+        /// The Node.
+        node: Name,
+    },
+    /// An interface of a Pod's sandbox got an address: R21.16.
+    Attached {
+        /// The address.
+        address: IpAddr,
+        /// The attachment.
+        id: AttachmentId,
+        /// The Pod.
+        pod: PodRef,
+    },
+    /// An attachment ended: R21.17.
+    Detached {
+        /// The attachment.
+        id: AttachmentId,
+        /// An address that it had, and its Pod. `None` if it was never recorded.
+        had: Option<(IpAddr, PodRef)>,
     },
 }
 

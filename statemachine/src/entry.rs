@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Millis;
 use crate::adopt::Adopt;
+use crate::attachment::{Attach, DeleteAgent, Detach, PutAgent};
 use crate::command::{
     DeleteEgress, DeleteNode, DeletePool, Drain, Fence, Grant, LosePod, Observe, Pin, PutEgress, PutNode, PutPool,
     PutSettings, RaiseRules, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained, Reserve, Sweep, Undrain,
@@ -88,6 +89,14 @@ pub enum Action {
     LosePod(LosePod),
     /// Frees what a StatefulSet, or a former one, has and nobody needs.
     ReleaseRetained(ReleaseRetained),
+    /// Accepts the agent of a Node.
+    PutAgent(PutAgent),
+    /// The agent of a Node without attachments is uninstalled.
+    DeleteAgent(DeleteAgent),
+    /// Gives an interface of a Pod's sandbox its addresses.
+    Attach(Attach),
+    /// An interface of a Pod's sandbox is gone.
+    Detach(Detach),
     /// Changes nothing. Rules 2 bring it in, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
@@ -112,6 +121,9 @@ impl Action {
             Action::Undrain(undrain) => undrain.node.to_string(),
             Action::Fence(fence) => fence.node.to_string(),
             Action::LosePod(lose) => format!("{}/{}", lose.namespace, lose.name),
+            Action::PutAgent(PutAgent { node, .. }) | Action::DeleteAgent(DeleteAgent { node, .. }) => node.to_string(),
+            Action::Attach(attach) => format!("{}/{}", attach.pod.namespace, attach.pod.name),
+            Action::Detach(detach) => detach.id.node.to_string(),
             Action::Pin(pin) => pin.egress.to_string(),
             Action::Unpin(unpin) => unpin.egress.to_string(),
             Action::Observe(observe) => observe.pool.to_string(),

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::Name;
+use crate::attachment::AttachmentId;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 
 /// A part of a key. Its bytes sort as its values do, and the bytes of no value begin with those of another.
@@ -86,6 +87,18 @@ impl KeyBytes for StatefulSetId {
 
     fn take(rest: &mut &[u8]) -> Option<StatefulSetId> {
         Some(StatefulSetId { namespace: Name::take(rest)?, name: Name::take(rest)? })
+    }
+}
+
+impl KeyBytes for AttachmentId {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        self.node.put(bytes);
+        self.container.put(bytes);
+        self.interface.put(bytes);
+    }
+
+    fn take(rest: &mut &[u8]) -> Option<AttachmentId> {
+        Some(AttachmentId { node: Name::take(rest)?, container: Name::take(rest)?, interface: Name::take(rest)? })
     }
 }
 

@@ -9,13 +9,14 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::attachment::AttachmentId;
 use crate::codec::CodecError;
 use crate::keys::KeyBytes;
 use crate::layouts::Layouts;
 use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
 use crate::row::{
-    AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow, OrdinalRow, PlacementRow,
-    PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
+    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
+    OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
 use crate::settings::Settings;
 use crate::{Name, Rules};
@@ -198,6 +199,10 @@ row_kinds! {
     14 PoolWork(PoolId) pool_works: PoolWork;
     /// Addresses with which lost Pods may still run.
     15 Lost(IpAddr) lost: LostRow;
+    /// The agents of Nodes.
+    16 Agent(Name) agents: AgentRow;
+    /// Interfaces of Pods that have addresses.
+    17 Attachment(AttachmentId) attachments: AttachmentRow;
 }
 
 impl Tables {
@@ -219,6 +224,12 @@ impl Tables {
     /// The rest of an Egress's declaration. It is empty if there is none.
     pub fn egress_rest(&self, name: &Name) -> Name {
         self.egress_rests.get(name).map(|rest| rest.text.clone()).unwrap_or_default()
+    }
+
+    /// The attachments of a Node, in the order of their names.
+    pub fn attachments_on<'a>(&'a self, node: &'a Name) -> impl Iterator<Item = (&'a AttachmentId, &'a AttachmentRow)> {
+        let first = AttachmentId { node: node.clone(), ..AttachmentId::default() };
+        self.attachments.range(first..).take_while(move |(id, _)| id.node == *node)
     }
 
     /// Whether a reservation was adopted and never declared, so that its ordinals are kept though nothing wants them.

@@ -14,8 +14,8 @@ use serde::de::DeserializeOwned;
 use crate::Rules;
 use crate::codec::{self, CodecError, Kind};
 use crate::row::{
-    AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow, OrdinalRow, PlacementRow,
-    PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
+    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
+    OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
 use crate::settings::Settings;
 
@@ -84,6 +84,8 @@ layouts! {
     AdoptionRow: 1;
     PoolWork: 1;
     LostRow: 1;
+    AgentRow: 1;
+    AttachmentRow: 1;
 }
 
 /// Version 1 of the layout of [`PoolUse`]: that of a build without rules 2.

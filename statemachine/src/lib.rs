@@ -10,11 +10,12 @@
 //! entries must hold the same rows, byte for byte.
 //!
 //! The files build on each other in this order, and none names a later one: `address`; `object`, `holder`, `mode`,
-//! `settings`, `stamp`; `barred`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `entry`;
-//! `outcome`, `change`; `row`, `layouts`, `kinds`; then `free_space` and `scheduler`, `ledger`, and `store`.
+//! `settings`, `stamp`; `barred`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
+//! `entry`; `outcome`, `change`; `row`, `layouts`, `kinds`; then `free_space` and `scheduler`, `ledger`, and `store`.
 
 pub mod address;
 pub mod adopt;
+pub mod attachment;
 mod barred;
 pub mod change;
 pub mod codec;

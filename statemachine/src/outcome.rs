@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::waiting::{PoolRoom, Waiting};
 
+use crate::attachment::AttachmentId;
 use crate::barred::Barred;
 use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
@@ -316,6 +317,69 @@ pub enum Rejection {
         /// Why it is not spare.
         why: Need,
     },
+    /// A Node that is out of service has no agent: R21.3.
+    #[error("Node {node} is out of service: remove its taint node.kubernetes.io/out-of-service")]
+    OutOfService {
+        /// The Node.
+        node: Name,
+    },
+    /// Another machine has attachments under the name of this Node: R21.3.
+    #[error(
+        "another machine has Pods as Node {node}: if it is gone, delete the Node, or stop this kubelet and run \
+         `holdfast node fence {node}`"
+    )]
+    OtherAgent {
+        /// The Node.
+        node: Name,
+    },
+    /// The sender is not the recorded agent of the Node: R21.4.
+    #[error("this agent is not accepted for Node {node}")]
+    NoAgent {
+        /// The Node.
+        node: Name,
+    },
+    /// The attachment has ended already: R21.8.
+    #[error("{id} has been deleted, and cannot be added again")]
+    Detached {
+        /// The attachment.
+        id: AttachmentId,
+    },
+    /// The end of another Pod of this name is not recorded yet: R21.11.
+    #[error("another Pod {}/{} (UID {}) still has the addresses of this name", .pod.namespace, .pod.name, .pod.uid)]
+    OtherPod {
+        /// The other Pod.
+        pod: PodRef,
+    },
+    /// The Pod's ordinal has no address yet: R21.13.
+    #[error("ordinal {ordinal} of StatefulSet {id} has no address yet{}", reasons(.waiting))]
+    Unreserved {
+        /// The reservation.
+        id: StatefulSetId,
+        /// The ordinal.
+        ordinal: u32,
+        /// What the reservation is recorded as waiting for.
+        waiting: Vec<Waiting>,
+    },
+    /// Another attachment has the address: R21.15.
+    #[error(
+        "{address} is still in use by Pod {}/{} (UID {}) on Node {node}: wait until it has stopped, or switch the Node \
+         off and run `holdfast node fence {node}`",
+        .pod.namespace, .pod.name, .pod.uid, node = .by.node
+    )]
+    InUse {
+        /// The address.
+        address: IpAddr,
+        /// The other attachment.
+        by: AttachmentId,
+        /// Its Pod.
+        pod: PodRef,
+    },
+}
+
+/// A colon and the reasons, if there are any.
+fn reasons(waiting: &[Waiting]) -> String {
+    let all: Vec<String> = waiting.iter().map(ToString::to_string).collect();
+    if all.is_empty() { String::new() } else { format!(": {}", all.join("; ")) }
 }
 
 /// Why an ordinal is not spare: R6.24.
@@ -374,6 +438,13 @@ impl Rejection {
             Rejection::NodeReady { .. } => "NodeReady",
             Rejection::Barred(barred) => barred.code(),
             Rejection::StillNeeded { .. } => "StillNeeded",
+            Rejection::OutOfService { .. } => "OutOfService",
+            Rejection::OtherAgent { .. } => "OtherAgent",
+            Rejection::NoAgent { .. } => "NoAgent",
+            Rejection::Detached { .. } => "Detached",
+            Rejection::OtherPod { .. } => "OtherPod",
+            Rejection::Unreserved { .. } => "Unreserved",
+            Rejection::InUse { .. } => "InUse",
         }
     }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::attachment::{AgentRow, AttachmentRow};
 pub use crate::holder::{Holder, PodRef};
 pub use crate::object::{PoolId, PoolKind};
 pub use crate::settings::{Policy, Settings};
@@ -107,7 +108,7 @@ pub struct GrantRow {
 pub struct CoolingRow {
     /// Since this time.
     pub since: Millis,
-    /// Until this time. `None` while a lost Pod may run with it: R19.9.
+    /// Until this time. `None` while a Pod may run with it: R19.9.
     pub until: Option<Millis>,
     /// Whether others get it only after that, even if no other address is left: R4.21.
     pub strict: bool,

@@ -79,6 +79,10 @@ impl Action {
             Action::Fence(_) => ("Fence", 1),
             Action::LosePod(_) => ("LosePod", 1),
             Action::ReleaseRetained(_) => ("ReleaseRetained", 1),
+            Action::PutAgent(_) => ("PutAgent", 1),
+            Action::DeleteAgent(_) => ("DeleteAgent", 1),
+            Action::Attach(_) => ("Attach", 1),
+            Action::Detach(_) => ("Detach", 1),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => ("Remark", 2),
         }

@@ -23,3 +23,8 @@ imageGCHighThresholdPercent: 100
 clusterDNS: [10.88.0.1]
 clusterDomain: cluster.local
 resolvConf: ""
+staticPodPath: /var/manifests
+# A lost Node is noticed sooner, and a killed container is back sooner, than by default.
+nodeLeaseDurationSeconds: 12
+crashLoopBackOff:
+  maxContainerRestartPeriod: 1s

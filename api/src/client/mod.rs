@@ -19,6 +19,7 @@ pub use sent::never_sent;
 pub use watch::Watch;
 
 use crate::v1;
+use crate::v1::agent_client::AgentClient;
 use crate::v1::cluster_client::ClusterClient;
 use crate::v1::failure::Reason;
 use crate::v1::ledger_client::LedgerClient;
@@ -263,6 +264,8 @@ calls! {
     list_egresses(ListEgressesRequest) -> ListEgressesResponse, ledger, Read;
     /// Lists Nodes.
     list_nodes(ListNodesRequest) -> ListNodesResponse, ledger, Read;
+    /// Lists the interfaces of Pods that have addresses.
+    list_attachments(ListAttachmentsRequest) -> ListAttachmentsResponse, ledger, Read;
     /// The settings in force.
     get_settings(GetSettingsRequest) -> GetSettingsResponse, ledger, Read;
     /// Explains everything that has a name or an address.
@@ -289,6 +292,14 @@ calls! {
     snapshot(SnapshotRequest) -> SnapshotResponse, cluster, Never;
     /// Checks the first replica that answers.
     check(CheckRequest) -> CheckResponse, cluster, Never;
+    /// Has an agent accepted, and tells that it lives.
+    heartbeat(HeartbeatRequest) -> HeartbeatResponse, agent, Idempotent;
+    /// Records an interface of a Pod's sandbox, and returns its addresses.
+    attach(AttachRequest) -> AttachResponse, agent, Idempotent;
+    /// Ends attachments.
+    detach(DetachRequest) -> DetachResponse, agent, Idempotent;
+    /// Says that an agent is uninstalled.
+    leave(LeaveRequest) -> LeaveResponse, agent, Idempotent;
 }
 
 /// Collects a stream. A stream without a message is an error.
@@ -306,6 +317,10 @@ async fn whole<T>(answer: Response<Streaming<T>>) -> Result<Response<Vec<T>>, St
 
 fn ledger(channel: Channel) -> LedgerClient<Channel> {
     LedgerClient::new(channel).max_decoding_message_size(ANSWER_MAX)
+}
+
+fn agent(channel: Channel) -> AgentClient<Channel> {
+    AgentClient::new(channel).max_decoding_message_size(ANSWER_MAX)
 }
 
 fn cluster(channel: Channel) -> ClusterClient<Channel> {

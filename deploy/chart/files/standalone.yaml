@@ -1,1 +1,1 @@
-../../rbac.yaml
+../../standalone/rbac.yaml

@@ -1,6 +1,6 @@
 {{- /*
-The objects are those of deploy/group, of the mode's role and of the options, which are links in files/. This template
-gives them the values. What kustomize makes of the same files is equal, which a test shows.
+The objects are those of deploy/group, the mode's role, the agents and the options, which are links in files/. This
+template gives them the values. What kustomize makes of the same files is equal, which a test shows.
 */ -}}
 {{- $values := .Values }}
 {{- $namespace := .Release.Namespace }}
@@ -14,6 +14,12 @@ gives them the values. What kustomize makes of the same files is equal, which a 
 {{- if $values.prometheus }}
   {{- $paths = concat $paths (list "files/options/prometheus/monitor.yaml" "files/options/prometheus/alerts.yaml") }}
 {{- end }}
+{{- if $values.agent.enabled }}
+  {{- if ne $values.mode "standalone" }}
+    {{- fail "agent.enabled needs the mode standalone: beside Antrea, its own agents give Pods their addresses" }}
+  {{- end }}
+  {{- $paths = append $paths "files/agent/daemonset.yaml" }}
+{{- end }}
 
 {{- /* Helm makes the Namespace itself. */ -}}
 {{- $objects := list }}
@@ -21,12 +27,35 @@ gives them the values. What kustomize makes of the same files is equal, which a 
 {{- range $path := $paths }}
   {{- range $document := splitList "\n---\n" ($.Files.Get $path) }}
     {{- $object := fromYaml $document }}
-    {{- if eq $object.kind "Job" }}{{ $certs = $object }}{{ end }}
+    {{- if eq $object.kind "Job" }}{{ $certs = deepCopy $object }}{{ end }}
     {{- $isReplaced := and $values.certManager (eq (dig "metadata" "name" "" $object) "holdfast-certs") }}
     {{- if not (or $isReplaced (has $object.kind (list "Namespace" "Kustomization"))) }}
       {{- $objects = append $objects $object }}
     {{- end }}
   {{- end }}
+{{- end }}
+
+{{- $members := list }}
+{{- $endpoints := list }}
+{{- $hosts := list }}
+{{- range $i := until (int $values.replicas) }}
+  {{- $host := printf "holdfast-%d.holdfast-peers.$(POD_NAMESPACE).svc" $i }}
+  {{- $members = append $members (printf "holdfast-%d=%s:7601" $i $host) }}
+  {{- $endpoints = append $endpoints (printf "%s:7601" $host) }}
+  {{- $hosts = append $hosts (printf "%s=$(REPLICA_%d_SERVICE_HOST)" $host $i) }}
+  {{- if or $values.agent.enabled $values.hostNetwork }}
+    {{- $service := first (splitList "\n---\n" ($.Files.Get "files/agent/replica-services.yaml")) }}
+    {{- $objects = append $objects (fromYaml (replace "-0\n" (printf "-%d\n" $i) $service)) }}
+  {{- end }}
+{{- end }}
+
+{{- if and $values.agent.enabled $values.agent.networks }}
+  {{- $data := dict }}
+  {{- range $name, $network := $values.agent.networks }}
+    {{- $_ := set $data $name (ternary $network (toPrettyJson $network) (kindIs "string" $network)) }}
+  {{- end }}
+  {{- $metadata := dict "name" "holdfast-networks" }}
+  {{- $objects = append $objects (dict "apiVersion" "v1" "kind" "ConfigMap" "metadata" $metadata "data" $data) }}
 {{- end }}
 
 {{- range $object := $objects }}
@@ -46,18 +75,42 @@ gives them the values. What kustomize makes of the same files is equal, which a 
       {{- $names = append $names (replace ".holdfast.svc" (printf ".%s.svc" $namespace) .) }}
     {{- end }}
     {{- if $names }}{{ $_ := set $object.spec "dnsNames" $names }}{{ end }}
-  {{- else if and $values.roles (eq $object.kind "ConfigMap") }}
-    {{- $_ := set $object.data "roles.yaml" (toYaml $values.roles) }}
+  {{- else if eq $object.metadata.name "holdfast-roles" }}
+    {{- $agent := printf "system:serviceaccount:%s:holdfast-agent" $namespace }}
+    {{- if $values.roles }}
+      {{- $roles := deepCopy $values.roles }}
+      {{- if $values.agent.enabled }}
+        {{- $users := uniq (append (dig "node" "users" (list) $roles) $agent) }}
+        {{- $roles = mergeOverwrite $roles (dict "node" (dict "users" $users)) }}
+      {{- end }}
+      {{- $_ := set $object.data "roles.yaml" (toYaml $roles) }}
+    {{- else if $values.agent.enabled }}
+      {{- $patch := replace "system:serviceaccount:holdfast:holdfast-agent" $agent ($.Files.Get "files/agent/roles.yaml") }}
+      {{- $_ := set $object "data" (fromYaml $patch).data }}
+    {{- end }}
+  {{- else if eq $object.kind "DaemonSet" }}
+    {{- $pod := $object.spec.template.spec }}
+    {{- $container := first $pod.containers }}
+    {{- $_ := set $container "image" $values.image }}
+    {{- range $container.env }}
+      {{- if eq .name "HOLDFAST_ENDPOINTS" }}{{ $_ := set . "value" (join "," $endpoints) }}{{ end }}
+      {{- if eq .name "HOLDFAST_RESOLVE" }}{{ $_ := set . "value" (join ", " $hosts) }}{{ end }}
+    {{- end }}
+    {{- range $pod.volumes }}
+      {{- if eq .name "cni-bin" }}{{ $_ := set .hostPath "path" $values.agent.cniBinDir }}{{ end }}
+      {{- if eq .name "cni-conf" }}{{ $_ := set .hostPath "path" $values.agent.cniConfDir }}{{ end }}
+    {{- end }}
+    {{- $_ := mergeOverwrite $pod (pick $values.pod "imagePullSecrets") (deepCopy $values.agent.pod) }}
   {{- else if and $values.prometheus (eq $object.kind "NetworkPolicy") }}
     {{- $patches := (fromYaml ($.Files.Get "files/options/prometheus/kustomization.yaml")).patches }}
     {{- $rule := (first (fromYamlArray (first $patches).patch)).value }}
     {{- $_ := set $object.spec "ingress" (append $object.spec.ingress $rule) }}
   {{- else if eq $object.kind "StatefulSet" }}
-    {{- $members := list }}
-    {{- range $i := until (int $values.replicas) }}
-      {{- $members = append $members (printf "holdfast-%d=holdfast-%d.holdfast-peers.$(POD_NAMESPACE).svc:7601" $i $i) }}
-    {{- end }}
     {{- $container := first $object.spec.template.spec.containers }}
+    {{- if $values.hostNetwork }}
+      {{- $_ := set $object.spec.template.spec "enableServiceLinks" true }}
+      {{- $_ := set $container "env" (append $container.env (dict "name" "HOLDFAST_RESOLVE" "value" (join ", " $hosts))) }}
+    {{- end }}
     {{- $env := list (dict "name" "HOLDFAST_KUBERNETES" "value" $values.mode) }}
     {{- range $container.env }}
       {{- $isSet := or (hasKey $values.options .name) (and $values.certManager (eq .name "HOLDFAST_CLUSTER_TOKEN")) }}
@@ -83,7 +136,14 @@ gives them the values. What kustomize makes of the same files is equal, which a 
   {{- end }}
   {{- if $template }}
     {{- $_ := set (first $template.spec.containers) "image" $values.image }}
-    {{- $_ := set $template "spec" (mergeOverwrite $template.spec (deepCopy $values.pod)) }}
+    {{- $fields := deepCopy $values.pod }}
+    {{- if $values.hostNetwork }}
+      {{- range fromYamlArray ($.Files.Get "files/agent/host-network.yaml") }}
+        {{- $_ := set $template.spec (base .path) .value }}
+      {{- end }}
+      {{- $_ := set $fields "tolerations" (concat $template.spec.tolerations (default (list) $fields.tolerations)) }}
+    {{- end }}
+    {{- $_ := set $template "spec" (mergeOverwrite $template.spec $fields) }}
   {{- end }}
 ---
 {{ toYaml $object }}

@@ -3,7 +3,7 @@ kind: ServiceMonitor
 metadata:
   name: holdfast
 spec:
-  # Of the two Services, the headless one has this port. It also has the replicas that are not ready.
+  # Only the headless Services of replicas and agents have this port. They also have the Pods that are not ready.
   selector:
     matchLabels:
       app.kubernetes.io/name: holdfast

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
-use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::attachment::{Attach, AttachmentId, PutAgent};
+use holdfast_statemachine::command::{Kubelet, Labels, PutNode};
+use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::{Action, Change, Command, Entry, Ledger as Rows, Rejection, Revision, Source};
 use tokio::sync::watch;
 
@@ -45,6 +47,37 @@ impl InMemory {
         for outcome in self.enter(commands.collect()) {
             outcome.expect("is accepted");
         }
+    }
+
+    /// The agent of Node `n` attaches an interface of a Pod in Namespace `db` to the IPPool `p`. The container is named
+    /// after the UID.
+    pub fn attach(&self, name: &str, uid: &str, interface: &str) {
+        let node = PutNode {
+            name: "n".into(),
+            uid: "node-1".into(),
+            labels: Labels::new(),
+            ready: true,
+            capacity: None,
+            kubelet: Kubelet::Ready,
+        };
+        let agent = PutAgent { node: "n".into(), machine: "machine".into(), boot: "boot".into() };
+        let attach = Attach {
+            id: AttachmentId { node: "n".into(), container: uid.into(), interface: interface.into() },
+            boot: "boot".into(),
+            pod: PodRef {
+                namespace: "db".into(),
+                name: name.into(),
+                uid: uid.into(),
+                container_id: None,
+                interface: None,
+            },
+            network: "lan".into(),
+            sandbox: "".into(),
+            pools: vec!["p".into()],
+            addresses: Vec::new(),
+            namespace_labels: Labels::new(),
+        };
+        self.apply(vec![Action::PutNode(node), Action::PutAgent(agent), Action::Attach(attach)]);
     }
 
     /// How many entries there were.

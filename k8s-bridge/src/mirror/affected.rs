@@ -77,6 +77,14 @@ impl Reasons {
     }
 }
 
+/// The Pod that holds an address for one of its interfaces: R21.12.
+pub fn attached_pod(holder: &Holder) -> Option<Key> {
+    match holder {
+        Holder::Pod { pod, .. } if pod.interface.is_some() => Some(Key::pod(&pod.namespace, &pod.name)),
+        _ => None,
+    }
+}
+
 /// The objects that some changes affect.
 #[derive(Debug, Default, PartialEq)]
 pub struct Affected {
@@ -87,6 +95,8 @@ pub struct Affected {
     reopened: BTreeSet<IpAddr>,
     /// Ordinals that got an address.
     granted: BTreeSet<(StatefulSetId, u32)>,
+    /// Pods that got an address for an interface.
+    attached: BTreeSet<Key>,
     /// StatefulSets whose Reservations show something else.
     pub reservations: BTreeSet<StatefulSetId>,
     /// Objects whose conditions may give another reason.
@@ -123,16 +133,18 @@ impl Affected {
         keys
     }
 
-    /// The Pods that were bound before their ordinal got an address. They may run without it.
+    /// The Pods that need another reconcile. One that was bound before its ordinal got an address may run without it.
+    /// One that got an address for an interface may have ended before that, and no watch shows its end again.
     pub fn pods<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
+        let attached = self.attached.iter().cloned();
         if self.granted.is_empty() {
-            return Vec::new();
+            return attached.collect();
         }
         ledger.read(|ledger| {
             let ordinals = ledger.tables().ordinals();
             let bound = self.granted.iter().filter_map(|at| ordinals.get(at)?.pod.as_ref());
             let key = |pod: &PodRef| Key::pod(&pod.namespace, &pod.name);
-            bound.map(|bound| key(&bound.pod)).collect()
+            bound.map(|bound| key(&bound.pod)).chain(attached).collect()
         })
     }
 
@@ -157,6 +169,8 @@ impl Affected {
     fn got_address(&mut self, holder: &Holder) {
         if let Holder::Ordinal { id, ordinal, .. } = holder {
             self.granted.insert((id.clone(), *ordinal));
+        } else if let Some(pod) = attached_pod(holder) {
+            self.attached.insert(pod);
         }
     }
 
@@ -212,6 +226,10 @@ impl Affected {
             // No status shows these.
             Event::PodLost { .. }
             | Event::Fenced { .. }
+            | Event::AgentAccepted { .. }
+            | Event::AgentRemoved { .. }
+            | Event::Attached { .. }
+            | Event::Detached { .. }
             | Event::AdoptionBegun { .. }
             | Event::Conflict(_)
             | Event::AdoptionEnded { .. }

@@ -7,7 +7,7 @@ use holdfast_statemachine::{Change, Name, Revision};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use super::affected::{Affected, Reasons};
+use super::affected::{Affected, Reasons, attached_pod};
 use crate::events::{Event, from_changes};
 use crate::feedback::Feedback;
 use crate::key::Key;
@@ -106,6 +106,10 @@ impl<L: Ledger> Feed<L> {
                     for key in reservations {
                         self.queues.show_reservation(key);
                     }
+                    let pods: Vec<Key> = self.ledger.read(|ledger| {
+                        ledger.tables().grants().values().filter_map(|row| attached_pod(&row.holder)).collect()
+                    });
+                    self.queues.reconcile.add_all(pods);
                     now
                 }
             };

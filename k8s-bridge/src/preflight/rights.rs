@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::finding::Finding;
 use crate::requests::answered;
 
-const STANDALONE: &str = include_str!("../../../deploy/rbac.yaml");
+const STANDALONE: &str = include_str!("../../../deploy/standalone/rbac.yaml");
 const ANTREA: &str = include_str!("../../../deploy/antrea/rbac.yaml");
 /// How many questions wait for their answers at a time.
 const AT_A_TIME: usize = 8;
@@ -36,7 +36,7 @@ pub async fn check(client: &Client, mode: Mode) -> Finding {
     let rest = (unnamed > 0).then(|| format!("and {unnamed} more rights"));
     let named: Vec<String> = missing.into_iter().take(NAMED_MAX).chain(rest).collect();
     let (file, base) = match mode {
-        Mode::Standalone => ("deploy/rbac.yaml", "deploy"),
+        Mode::Standalone => ("deploy/standalone/rbac.yaml", "deploy"),
         Mode::Antrea => ("deploy/antrea/rbac.yaml", "deploy/antrea"),
     };
     let todo = format!("kubectl apply --server-side -k {base}, or grant this account what {file} has");

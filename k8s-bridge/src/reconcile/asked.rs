@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, PodOwner};
+use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Name, Source};
 use jiff::Timestamp;
 
@@ -75,17 +76,28 @@ impl<L: Ledger> Reconciler<L> {
         (lost, asked)
     }
 
-    /// Whether the ledger knows a newer Pod of this name than the cache.
+    /// Whether the ledger may know a newer Pod of this name than the cache.
     fn is_behind(&self, key: &Key, live: &Live) -> bool {
         if key.kind != Kind::Pod {
             return false;
         }
         let recorded = key.object().and_then(|object| self.ledger.recorded(&object));
-        let behind = recorded.is_some_and(|recorded| recorded != live.uid && self.ahead.contains(key, &recorded));
+        let other = recorded.filter(|recorded| *recorded != live.uid);
+        let behind = other.is_some_and(|uid| self.ahead.contains(key, &uid) || self.holds_itself(key, &uid));
         if !behind {
             self.ahead.remove(key);
         }
         behind
+    }
+
+    /// Whether a Pod holds addresses outside reservations. An Attach grants these even if no watch has shown the Pod,
+    /// so another Pod of its name in the cache may be the older one.
+    fn holds_itself(&self, key: &Key, uid: &Name) -> bool {
+        if key.kind != Kind::Pod {
+            return false;
+        }
+        let held = self.ledger.read(|ledger| ledger.held_by_pod(&key.namespace, &key.name));
+        held.iter().any(|(_, row)| matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid))
     }
 
     /// Whether a Pod names its addresses itself, and its ordinal has others. It was made from a newer template than the
@@ -116,7 +128,8 @@ impl<L: Ledger> Reconciler<L> {
         }
         // The object may have taken the name of one that is gone, and for which the ledger still holds something.
         let object = key.object()?;
-        let gone = self.ledger.recorded(&object).filter(|uid| *uid != live.uid)?;
+        // An Attach may have been applied since `is_behind` looked. The feed then queues the Pod again.
+        let gone = self.ledger.recorded(&object).filter(|uid| *uid != live.uid && !self.holds_itself(&key, uid))?;
         Some(Asked { key, live: None, action: deletion(object, gone), unread: Vec::new() })
     }
 

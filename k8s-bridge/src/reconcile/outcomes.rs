@@ -109,8 +109,14 @@ impl<L: Ledger> Reconciler<L> {
         }
         let reserved = self.ledger.read(|ledger| ledger.addresses_of_pod(&key.namespace, &key.name, &live.uid));
         let used: Vec<IpAddr> = pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect();
-        let unused: Vec<String> = reserved.iter().filter(|it| !used.contains(it)).map(ToString::to_string).collect();
+        // The status shows only the first interface of a Pod.
+        let is_attached = |address: &IpAddr| {
+            self.ledger.read(|ledger| ledger.attachments_of(*address).any(|(_, row)| row.pod.uid == live.uid))
+        };
+        let (attached, unused): (Vec<IpAddr>, Vec<IpAddr>) =
+            reserved.into_iter().filter(|it| !used.contains(it)).partition(is_attached);
         if !unused.is_empty() {
+            let unused: Vec<String> = unused.iter().map(ToString::to_string).collect();
             let used: Vec<String> = used.iter().map(ToString::to_string).collect();
             let note =
                 format!("the Pod runs with {}, and not with the reserved {}", used.join(", "), unused.join(", "));
@@ -118,6 +124,9 @@ impl<L: Ledger> Reconciler<L> {
             if self.warn(key, live, EventReason::AddressNotUsed, note) {
                 self.misaddressed.insert(key, &live.uid);
             }
+        } else if !attached.is_empty() {
+            // The attachment may end while the status still says that the Pod runs.
+            self.misaddressed.insert(key, &live.uid);
         }
     }
 

@@ -21,7 +21,7 @@ pub struct Reconciler<L> {
     pub(super) unproven: LaneQueues,
     /// Questions about Pods that may use addresses which a command would free.
     pub(super) pod_checks: PodChecks,
-    /// Pods that run without their address. Each gets one Event.
+    /// Pods whose status does not show their address. Each gets one Event, unless another interface has the address.
     pub(super) misaddressed: SeenSet,
     /// Pods that the ledger knows and no watch has shown yet.
     pub(super) ahead: SeenSet,

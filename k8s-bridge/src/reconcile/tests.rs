@@ -1,5 +1,7 @@
 //! Whether addresses stay when the API server does not prove that their holders are gone.
 
+mod attachments;
+
 use std::sync::Arc;
 
 use holdfast_statemachine::Tables;

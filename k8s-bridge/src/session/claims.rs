@@ -251,11 +251,13 @@ fn placed(status: &Value) -> Vec<(IpAddr, Name)> {
 mod tests {
     use std::sync::Arc;
 
+    use holdfast_statemachine::Adopt;
     use serde_json::json;
 
     use super::*;
     use crate::in_memory::InMemory;
-    use crate::watch::{Egresses, IpPools, Watchable};
+    use crate::status::pool_entries;
+    use crate::watch::{Egresses, IpPools, Pods, Watchable};
 
     /// The addresses of an Egress that only Holdfast wrote, of those that are adopted as chosen.
     fn chosen(spec: &Value, field: &str) -> Vec<String> {
@@ -279,6 +281,41 @@ mod tests {
         // A user may have written the first and left the second to Holdfast.
         let two = json!({"appliedTo": {}, "externalIPPools": ["p", "q"], "egressIPs": ["1.1.1.2", "2.2.2.2"]});
         assert_eq!(chosen(&two, "egressIPs"), [""; 0]);
+    }
+
+    #[test]
+    fn the_addresses_of_interfaces_are_listed_and_adopted_again() {
+        let spec =
+            json!({"ipRanges": [{"cidr": "10.0.0.0/24"}], "subnetInfo": {"gateway": "10.0.0.1", "prefixLength": 24}});
+        let (_, mut pool) =
+            IpPools::keep(json!({"metadata": {"name": "p", "uid": "1"}, "spec": spec})).expect("is kept");
+        let put = pool.asked().expect("it is declared");
+        let listed = |ledger: &InMemory| {
+            ledger.read(|ledger| {
+                let row = ledger.tables().pools().values().next().expect("there is a pool");
+                json!({"ipAddresses": pool_entries(ledger, row, None, 10)})
+            })
+        };
+        let former = InMemory::new();
+        former.apply(vec![put.clone()]);
+        former.attach("web", "u", "net1");
+        former.attach("web", "u", "eth0");
+        pool.status = listed(&former);
+        let owner = json!({"pod": {"namespace": "db", "name": "web", "ifName": "net1"}});
+        assert_eq!(pool.status["ipAddresses"][0]["owner"], owner);
+
+        let web = json!({"metadata": {"namespace": "db", "name": "web", "uid": "u"}});
+        let (_, web) = Pods::keep(serde_json::from_value(web).expect("is a Pod")).expect("is kept");
+        let cache = Cache::default();
+        cache.apply(Key::cluster(Kind::IpPool, "p".into()), Arc::new(pool));
+        cache.apply(Key::pod(&"db".into(), &"web".into()), Arc::new(web));
+        let next = InMemory::new();
+        next.apply(vec![Action::Adopt(Adopt::Begin { mode: Mode::Standalone }), put]);
+        let ledger = TermLedger::new(next.clone(), 1, "next");
+        let claims = Claims { ledger: &ledger, cache: &cache, mode: Mode::Standalone }.of_pools();
+        next.apply(vec![Action::Adopt(Adopt::Held(claims.others)), Action::Adopt(Adopt::End)]);
+        next.attach("web", "u", "eth0");
+        assert_eq!(listed(&next), listed(&former));
     }
 
     #[test]

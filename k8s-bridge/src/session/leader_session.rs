@@ -1,6 +1,7 @@
 //! The bridge during one term.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_statemachine::adopt::Mode;
 use kube::{Client, Resource};
@@ -18,6 +19,7 @@ use crate::feedback::Feedback;
 use crate::lane::Lane;
 use crate::ledger::Ledger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
+use crate::pods::PodView;
 use crate::reconcile::{Readiness, Reconciler, Services};
 use crate::reminders::Reminders;
 use crate::report::Report;
@@ -41,7 +43,13 @@ pub struct LeaderSession<L> {
 
 impl<L: Ledger> LeaderSession<L> {
     /// Works until the term is over, or until something keeps the bridge from working.
-    pub async fn run(ledger: TermLedger<L>, client: Client, options: &Options, report: Arc<Report>) -> Ended {
+    pub async fn run(
+        ledger: TermLedger<L>,
+        client: Client,
+        options: &Options,
+        report: Arc<Report>,
+        pods: &PodView,
+    ) -> Ended {
         let (recorder, events) = Recorder::new(report.clone());
         let session = LeaderSession {
             ledger,
@@ -56,6 +64,7 @@ impl<L: Ledger> LeaderSession<L> {
             Ok(is_complete) => is_complete,
             Err(ended) => return ended,
         };
+        pods.show(&session.objects);
         let reconciler = Arc::new(session.reconciler(options));
         // Dropping a set ends every task in it.
         let mut tasks = JoinSet::new();
@@ -76,7 +85,7 @@ impl<L: Ledger> LeaderSession<L> {
             }
         }
         tasks.spawn(session.show_reservations(&lists));
-        tasks.spawn(session.remind(&lists));
+        tasks.spawn(session.remind(&lists, options.recheck_period));
         let mut lanes = JoinSet::new();
         for lane in session.lanes(&lists, &reconciler, options.status_rate) {
             match options.mode {
@@ -151,12 +160,12 @@ impl<L: Ledger> LeaderSession<L> {
     }
 
     /// Reminds people of what waits, once everything has been listed.
-    fn remind(&self, lists: &[FirstList]) -> impl Future<Output = ()> + use<L> {
+    fn remind(&self, lists: &[FirstList], period: Duration) -> impl Future<Output = ()> + use<L> {
         let reminders = Reminders::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone());
         let lists = lists.to_vec();
         async move {
             if all_complete(lists).await {
-                reminders.run().await;
+                reminders.run(period).await;
             }
         }
     }

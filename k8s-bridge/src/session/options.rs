@@ -16,12 +16,18 @@ pub struct Options {
     pub node_stable: Duration,
     /// How many bytes of status are written in a second, of all objects together. Within [`Options::STATUS_RATES`].
     pub status_rate: u64,
+    /// How often the leader checks that the Kubernetes API still fits the mode, and looks for Warnings to repeat.
+    /// Within [`Options::RECHECK_PERIODS`].
+    pub recheck_period: Duration,
 }
 
 impl Options {
     /// The allowed rates. With the lowest, the largest status can be written every 2 minutes. The highest is more than
     /// an API server takes, so nothing is held back.
     pub const STATUS_RATES: RangeInclusive<u64> = 64 << 10..=1 << 30;
+    /// The allowed periods. Each check takes a few requests and reads all reservations. A new leader looks back for
+    /// Warnings only as far as the longest period.
+    pub const RECHECK_PERIODS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(1);
 }
 
 impl Default for Options {
@@ -32,6 +38,7 @@ impl Default for Options {
             node_stable: Duration::ZERO,
             // etcd keeps 5 to 10 minutes of writes: at most 300 MiB of its usual 2 GiB.
             status_rate: 512 << 10,
+            recheck_period: Duration::from_mins(1),
         }
     }
 }

@@ -15,6 +15,7 @@ use super::options::Options;
 use super::term_client::term_client;
 use super::until_fit::{until_fit, until_unfit};
 use crate::ledger::Ledger;
+use crate::pods::PodView;
 use crate::report::Report;
 use crate::term_ledger::TermLedger;
 
@@ -23,7 +24,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs the bridge of this replica whenever it leads. Ends only if the Kubernetes API is not what the mode needs, and
 /// the group has never adopted what it says.
-pub async fn run<L: Ledger>(ledger: L, client: Client, options: Options, report: Arc<Report>) -> Unfit {
+pub async fn run<L: Ledger>(
+    ledger: L,
+    client: Client,
+    options: Options,
+    report: Arc<Report>,
+    pods: Arc<PodView>,
+) -> Unfit {
     let mut leads = ledger.leads();
     loop {
         let term = *leads.borrow_and_update();
@@ -42,10 +49,11 @@ pub async fn run<L: Ledger>(ledger: L, client: Client, options: Options, report:
             }
             // The ledger may have changed a lot until now. The session follows it from here on.
             let term_ledger = TermLedger::new(ledger.clone(), term, &cluster);
+            let client_of_holder = lease.guard(&client);
             tokio::select! {
-                ended = LeaderSession::run(term_ledger, lease.guard(&client), &options, report.clone()) => ended,
+                ended = LeaderSession::run(term_ledger, client_of_holder, &options, report.clone(), &pods) => ended,
                 // Another session begins in the same term, and waits until the cause is gone.
-                unfit = until_unfit(&client, options.mode, &report) => {
+                unfit = until_unfit(&client, options.mode, options.recheck_period, &report) => {
                     error!(%unfit, "the Kubernetes API is no longer what the mode needs");
                     Ended::Failed
                 }

@@ -10,7 +10,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::group_lease::{DURATION, GroupLease};
-use super::until_fit::CHECKED_AGAIN;
 use super::{Options, Unfit, run};
 use crate::crds;
 use crate::in_memory::{Api, InMemory, Made, has_event};
@@ -29,7 +28,8 @@ struct Bridge {
 impl Bridge {
     fn start(ledger: InMemory, api: Api) -> Bridge {
         let report = Arc::new(Report::default());
-        let running = tokio::spawn(run(ledger.clone(), api.client(), Options::default(), report.clone()));
+        let running =
+            tokio::spawn(run(ledger.clone(), api.client(), Options::default(), report.clone(), Arc::default()));
         Bridge { api, ledger, report, running }
     }
 
@@ -131,7 +131,7 @@ async fn a_session_ends_when_the_api_becomes_unfit_and_another_begins_when_it_fi
     let bridge = Bridge::start(adopted(Mode::Standalone), api(&json!(crds::STANDALONE)));
     bridge.phase(|phase| *phase == Phase::Listing).await;
     define(&bridge.api, crds::NAMES[2], &json!("another"));
-    sleep(CHECKED_AGAIN).await;
+    sleep(Options::default().recheck_period).await;
     let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
     assert!(why.contains(crds::NAMES[2]), "{why}");
     define(&bridge.api, crds::NAMES[2], &json!(crds::STANDALONE));

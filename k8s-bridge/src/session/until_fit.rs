@@ -21,8 +21,6 @@ use crate::report::{Phase, Report};
 use crate::requests::pause;
 use crate::watch::Objects;
 
-/// How often a session checks that the Kubernetes API is still what the mode needs.
-pub(super) const CHECKED_AGAIN: Duration = Duration::from_mins(1);
 /// The API server forgets an Event after an hour, so the Event is repeated.
 const REPEATED_AFTER: Duration = Duration::from_mins(10);
 
@@ -57,10 +55,10 @@ pub async fn until_fit<L: Ledger>(
     Ok(())
 }
 
-/// Returns once the Kubernetes API is no longer what the mode needs.
-pub async fn until_unfit(client: &Client, mode: Mode, report: &Report) -> Unfit {
+/// Returns once the Kubernetes API is no longer what the mode needs. It checks once in each `period`.
+pub async fn until_unfit(client: &Client, mode: Mode, period: Duration, report: &Report) -> Unfit {
     loop {
-        sleep(CHECKED_AGAIN).await;
+        sleep(period).await;
         if let Err(unfit) = fit::check(client, mode, report).await {
             return unfit;
         }

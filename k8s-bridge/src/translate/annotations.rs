@@ -141,7 +141,7 @@ pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
 }
 
 /// What [`is_object_name`] takes.
-pub(super) const NAME_ALLOWED: &str =
+pub const NAME_ALLOWED: &str =
     "lower-case letters, digits, '-' and '.', beginning and ending with a letter or digit, at most 253";
 
 /// Why an annotation, or one item of it, cannot be read.
@@ -165,7 +165,7 @@ pub(super) fn field(at: &str, key: &str) -> String {
 }
 
 /// Whether the Kubernetes API would take it as the name of an object that has any (a DNS-1123 subdomain).
-pub(super) fn is_object_name(name: &str) -> bool {
+pub fn is_object_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let label =
         |label: &str| !label.is_empty() && !label.starts_with('-') && !label.ends_with('-') && label.bytes().all(inner);

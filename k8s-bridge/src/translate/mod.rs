@@ -30,7 +30,9 @@ use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tab
 
 pub use accepted::Accepted;
 pub use egress::shared_with;
-pub use pod::{Remains, is_gone as pod_is_gone, member, named_and_used, names_others, remains};
+pub use pod::{
+    PodWish, Remains, is_gone as pod_is_gone, member, named_and_used, names_others, remains, wish as pod_wish,
+};
 pub use translated::{Translated, Warning};
 
 use crate::objects::{Namespace, Object};

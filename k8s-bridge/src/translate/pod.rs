@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_statemachine::command::{Grant, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId};
+use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId};
 use holdfast_statemachine::{Action, Millis, Name, PoolKind, address};
 
 use super::annotations;
 use super::diagnostics::Diagnostics;
+use super::namespace;
 use super::translated::Warning;
 use super::uid::uid;
 use crate::objects::{Kind, Namespace, Object, ObjectMeta, Pod};
+use crate::problem::FieldProblem;
 use crate::reasons::EventReason;
 
 /// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is being deleted uses
@@ -86,6 +88,36 @@ pub(super) fn pod(pod: &Pod, namespace: Option<&Namespace>, diagnostics: &mut Di
     Some(bound(metadata, uid, (StatefulSetId { namespace: metadata.namespace(), name: set }, ordinal), pools))
 }
 
+/// What a Pod asks for when its Node sets its network up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodWish {
+    /// The UID under which the ledger knows it.
+    pub uid: Name,
+    /// The pools of its own annotation, or else of its Namespace's.
+    pub pools: Vec<Name>,
+    /// The ordinal to which the bridge binds it.
+    pub ordinal: Option<u32>,
+    /// The addresses that it names itself. A Pod with an ordinal has none, because it names those of all ordinals.
+    pub addresses: Vec<IpAddr>,
+    /// The labels of its Namespace.
+    pub namespace_labels: Labels,
+}
+
+/// What a Pod asks for when its Node sets its network up, or what is wrong with its annotations.
+pub fn wish(pod: &Object, within: &Namespace) -> Result<PodWish, Vec<FieldProblem>> {
+    let (metadata, mut diagnostics) = (pod.metadata(), Diagnostics::new(pod.reference()));
+    let own = diagnostics.annotation("metadata", &metadata.annotations, annotations::POOLS, annotations::pools, None);
+    let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(Some(within), None));
+    let set = stateful_set_of(metadata).filter(|_| !pools.is_empty());
+    let ordinal = set.and_then(|set| ordinal_of(&metadata.name, &set));
+    let fixed =
+        || diagnostics.annotation("metadata", &metadata.annotations, annotations::FIXED, annotations::fixed, None);
+    let addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
+    diagnostics.finish(None)?;
+    let namespace_labels = namespace::labels(&metadata.namespace(), Some(within));
+    Ok(PodWish { uid: uid(Kind::Pod, metadata), pools, ordinal, addresses, namespace_labels })
+}
+
 fn bound(metadata: &ObjectMeta, uid: Name, ordinal: (StatefulSetId, u32), pools: Vec<Name>) -> Action {
     let owner = PodOwner {
         namespace: metadata.namespace(),
@@ -155,7 +187,7 @@ pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
 }
 
 /// Warns of a Pod in a file that names its addresses itself: only a StatefulSet has fixed ones. Pods of the Kubernetes
-/// API are not warned of, since Antrea's agents read the annotation there.
+/// API are not warned of, since the annotation counts when their Node starts them.
 pub(super) fn unread_addresses(object: &Object) -> Option<Warning> {
     let Object::Pod(pod) = object else { return None };
     let names_addresses = pod.metadata.annotations.contains_key(annotations::FIXED);

@@ -108,7 +108,8 @@ fn is_short_of(voters: &[VoterSpace], bytes: u64) -> bool {
     !less.is_empty() && enough.len() <= voters.len() / 2
 }
 
-/// Whether an action frees something, or describes a Node or the end of a Pod. Every other one adds or moves rows.
+/// Whether an action frees something, or describes a Node, its agent or the end of a Pod. Every other one adds or moves
+/// rows.
 fn frees_or_describes(action: &Action) -> bool {
     matches!(
         action,
@@ -122,11 +123,18 @@ fn frees_or_describes(action: &Action) -> bool {
             | Action::Sweep(_)
             | Action::Fence(_)
             | Action::LosePod(_)
+            | Action::PutAgent(_)
+            | Action::DeleteAgent(_)
+            | Action::Detach(_)
     )
 }
 
 #[cfg(test)]
 mod tests {
+    use holdfast_statemachine::Name;
+    use holdfast_statemachine::attachment::{Attach, AttachmentId, DeleteAgent, Detach, PutAgent};
+    use holdfast_statemachine::row::PodRef;
+
     use super::*;
 
     fn watermark(free: &[Option<u64>]) -> Watermark {
@@ -154,6 +162,29 @@ mod tests {
             (&[Some(400), Some(399), None], (Admits::Freeing, 400)),
         ] {
             assert_eq!(admitted(&watermark(free)), admits, "{free:?}");
+        }
+    }
+
+    #[test]
+    fn of_the_commands_of_an_agent_only_attach_needs_room() {
+        let text = Name::default;
+        let attach = Attach {
+            id: AttachmentId::default(),
+            boot: text(),
+            pod: PodRef { namespace: text(), name: text(), uid: text(), container_id: None, interface: None },
+            network: text(),
+            sandbox: text(),
+            pools: Vec::new(),
+            addresses: Vec::new(),
+            namespace_labels: BTreeMap::new(),
+        };
+        assert!(!frees_or_describes(&Action::Attach(attach)));
+        for action in [
+            Action::PutAgent(PutAgent { node: text(), machine: text(), boot: text() }),
+            Action::DeleteAgent(DeleteAgent { node: text(), boot: text() }),
+            Action::Detach(Detach { id: AttachmentId::default(), boot: text() }),
+        ] {
+            assert!(frees_or_describes(&action), "{action:?}");
         }
     }
 

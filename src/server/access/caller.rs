@@ -25,6 +25,8 @@ pub struct Caller {
     pub role: Role,
     /// The Node on which the user runs, if that is known.
     pub node: Option<String>,
+    /// The UID of that Node, if a token names it. A certificate names none.
+    pub node_uid: Option<String>,
     /// Where the call comes from.
     pub address: Option<SocketAddr>,
 }
@@ -33,7 +35,13 @@ impl Caller {
     /// Who makes this call. Without a guard before the service, everybody may do everything.
     pub fn of(extensions: &Extensions) -> Caller {
         let address = extensions.get::<Connected>().and_then(|connected| connected.address);
-        extensions.get().cloned().unwrap_or(Caller { user: None, role: Role::Admin, node: None, address })
+        extensions.get().cloned().unwrap_or(Caller {
+            user: None,
+            role: Role::Admin,
+            node: None,
+            node_uid: None,
+            address,
+        })
     }
 
     /// Refuses the call if it needs a higher role.

@@ -7,12 +7,12 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use holdfast_api::tls::Identity;
-use holdfast_bridge::tokens::Tokens;
+use holdfast_bridge::tokens::{NodeTokens, TokenUser, Tokens, Verdict};
 use tonic::Status;
 
 use super::bindings::Bindings;
 use super::caller::{Caller, Connected};
-use super::role::{Needs, needs};
+use super::role::{Needs, Role, needs};
 
 /// How Kubernetes names the user that a Node is, before the name of the Node.
 const NODE: &str = "system:node:";
@@ -34,6 +34,21 @@ impl Shown {
     }
 }
 
+/// Who a client has proved to be.
+struct Proved {
+    identity: Identity,
+    role: Option<Role>,
+    node: Option<String>,
+    node_uid: Option<String>,
+}
+
+impl Proved {
+    fn of(user: TokenUser, role: Option<Role>) -> Proved {
+        let TokenUser { name, groups, node, node_uid } = user;
+        Proved { identity: Identity { user: name, groups }, role, node, node_uid }
+    }
+}
+
 /// Decides who may make a call.
 pub struct Guard {
     /// The group that the certificates of replicas name. Where several groups of replicas have one authority, each needs
@@ -43,6 +58,8 @@ pub struct Guard {
     pub bindings: RwLock<Bindings>,
     /// Finds out who a token names. `None`: only certificates count.
     pub tokens: Option<Tokens>,
+    /// Checks tokens of the role `node` without the API server. `None`: they are checked like all others.
+    pub node_tokens: Option<NodeTokens>,
 }
 
 impl Guard {
@@ -53,19 +70,19 @@ impl Guard {
             return Ok(None);
         }
         let is_replica = shown.certificate.as_ref().is_some_and(|identity| identity.is_in(&self.replicas));
-        let (identity, node) = match shown.certificate {
+        let Proved { identity, role: bound, node, node_uid } = match shown.certificate {
             Some(identity) => {
                 let node = identity.user.strip_prefix(NODE).map(str::to_owned);
-                (identity, node)
+                let role = self.role(&identity);
+                Proved { identity, role, node, node_uid: None }
             }
             // A Kubernetes API may put its users into groups of any name.
             None if needed == Needs::Replica => return Err(Status::unauthenticated("a replica shows a certificate")),
             None => self.by_token(shown.token.as_deref()).await?,
         };
-        let bound = || self.bindings.read().unwrap_or_else(PoisonError::into_inner).role(&identity);
         let (needed, role) = match needed {
             Needs::RoleOrReplica(needed) if is_replica => (needed, Some(needed)),
-            Needs::Role(needed) | Needs::RoleOrReplica(needed) => (needed, bound()),
+            Needs::Role(needed) | Needs::RoleOrReplica(needed) => (needed, bound),
             Needs::Replica if !is_replica => {
                 let why = format!("{path} is for the group {}, and {} is not in it", self.replicas, identity.user);
                 return Err(Status::permission_denied(why));
@@ -83,19 +100,35 @@ impl Guard {
                 "{user} has no role, and neither have the groups [{groups}]"
             )));
         };
-        let caller = Caller { user: Some(user), role, node, address: shown.address };
+        let caller = Caller { user: Some(user), role, node, node_uid, address: shown.address };
         caller.must_be(needed, path)?;
         Ok(Some(caller))
     }
 
+    fn role(&self, identity: &Identity) -> Option<Role> {
+        self.bindings.read().unwrap_or_else(PoisonError::into_inner).role(identity)
+    }
+
     /// Who a token names, and the Node of the Pod that it was made for.
-    async fn by_token(&self, token: Option<&str>) -> Result<(Identity, Option<String>), Status> {
+    async fn by_token(&self, token: Option<&str>) -> Result<Proved, Status> {
         let (Some(token), Some(tokens)) = (token, &self.tokens) else {
             let token = if self.tokens.is_some() { " or a token" } else { "" };
             return Err(Status::unauthenticated(format!("this replica wants a client certificate{token}")));
         };
+        let role_of = |user: &TokenUser| self.role(&Identity { user: user.name.clone(), groups: user.groups.clone() });
+        if let Some(node_tokens) = &self.node_tokens {
+            // Only the API server knows whether a token was revoked, so every higher role needs its answer.
+            match node_tokens.check(token, |user| role_of(user) == Some(Role::Node)) {
+                Verdict::Accepted(user) => return Ok(Proved::of(user, Some(Role::Node))),
+                Verdict::Refused(why) => return Err(Status::unauthenticated(why)),
+                Verdict::Unknown => {}
+            }
+        }
         match tokens.user(token).await {
-            Ok(Some(user)) => Ok((Identity { user: user.name, groups: user.groups }, user.node)),
+            Ok(Some(user)) => {
+                let role = role_of(&user);
+                Ok(Proved::of(user, role))
+            }
             Ok(None) => Err(Status::unauthenticated("the Kubernetes API does not accept the token")),
             Err(why) => Err(Status::unavailable(format!("the Kubernetes API does not say who the token names: {why}"))),
         }
@@ -122,7 +155,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_asks_about_itself_alone() {
-        let guard = Guard { replicas: "replicas".to_owned(), bindings: RwLock::default(), tokens: None };
+        let guard =
+            Guard { replicas: "replicas".to_owned(), bindings: RwLock::default(), tokens: None, node_tokens: None };
         let caller = async |user: &str, group: &str| {
             let certificate = Some(Identity { user: user.to_owned(), groups: vec![group.to_owned()] });
             let shown = Shown { certificate, token: None, address: None };

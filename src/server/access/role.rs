@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// What somebody may do. Each role may do what the roles before it may.
+/// What somebody may do. Each role may do what the roles before it may, but viewers and operators are no agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Reads which Egress addresses one Node carries: the one on which it runs.
+    /// Acts as the agent of the Node on which it runs, and reads that Node's Egress addresses and attachments.
     Node,
     /// Reads everything.
     Viewer,
@@ -42,7 +42,9 @@ pub enum Needs {
 /// Every call that a replica answers, by service.
 const CALLS: &[(&str, Needs, &[&str])] = &[
     // `LedgerService` checks that a Node asks only about itself.
-    ("holdfast.v1.Ledger", Needs::Role(Role::Node), &["ListEgresses", "Watch"]),
+    ("holdfast.v1.Ledger", Needs::Role(Role::Node), &["ListEgresses", "ListAttachments", "Watch"]),
+    // The service itself refuses viewers and operators, and a Node that acts for another one.
+    ("holdfast.v1.Agent", Needs::Role(Role::Node), &["Heartbeat", "Attach", "Detach", "Leave"]),
     (
         "holdfast.v1.Ledger",
         Needs::Role(Role::Viewer),

@@ -1,5 +1,6 @@
 //! The services, over gRPC on loopback.
 
+mod attachments;
 mod errors;
 mod explained;
 mod group;

@@ -62,7 +62,11 @@ impl Ledger {
     /// Refuses what an adoption in progress, or the mode, does not allow: R16.6, R16.5, R17.9.
     pub(super) fn allowed(&self, action: &Action) -> Result<(), Rejection> {
         match action {
-            Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_)
+            Action::Reserve(_)
+            | Action::Grant(_)
+            | Action::PutEgress(_)
+            | Action::ReleaseRetained(_)
+            | Action::Attach(_)
                 if self.adopting() =>
             {
                 return Err(Rejection::NotAdopted);
@@ -87,6 +91,9 @@ impl Ledger {
             }
             Action::Grant(Grant { owner: Owner::Named { .. }, .. }) => {
                 ("a Grant to a named owner", "antrea-controller drops every entry that no Pod or StatefulSet owns")
+            }
+            Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
+                ("holdfast-ipam", "Antrea's agents give Pods their addresses")
             }
             _ => return Ok(()),
         };

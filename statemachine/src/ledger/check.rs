@@ -11,7 +11,8 @@ use std::ops::Bound;
 use super::Ledger;
 use super::derived::Deadline;
 use super::derived::holders::OwnerKey;
-use crate::command::Retention;
+use crate::attachment::AttachmentId;
+use crate::command::{Kubelet, Retention};
 use crate::free_space::FreeSpace;
 use crate::holder::Holder;
 use crate::object::StatefulSetId;
@@ -103,7 +104,7 @@ impl Ledger {
         let row = self.tables().cooling().get(&address)?;
         let ends = match row.until {
             Some(until) => self.derived().deadlines.contains(&(until, Deadline::CoolDown(address))),
-            None => self.tables().lost().contains_key(&address),
+            None => self.may_be_in_use(address),
         };
         let is_kept_in =
             |space: &FreeSpace| if row.is_closed() { space.is_closed(address) } else { space.is_cooling(address) };
@@ -133,6 +134,39 @@ impl Ledger {
         let ends = left != Retention::Retain && (row.pod.is_some() || row.retained.is_some());
         let what = format!("ordinal {ordinal} of {id}: {row:?}");
         (wanted || !ends).then_some(Violation { invariant: "what a former StatefulSet left comes to an end", what })
+    }
+
+    /// R21.3, R21.5
+    fn check_agent(&self, node: &Name) -> Option<Violation> {
+        let row = self.tables().agents().get(node)?;
+        let in_service = self.tables().nodes().get(node).is_some_and(|row| row.kubelet != Kubelet::OutOfService);
+        let what = format!("machine {} as Node {node}", row.machine);
+        (!in_service).then_some(Violation { invariant: "only a declared Node in service has an agent", what })
+    }
+
+    /// R21.1, R21.12, R21.20
+    fn check_attachment(&self, id: &AttachmentId) -> Option<Violation> {
+        let row = self.tables().attachments().get(id)?;
+        let families: Vec<Family> = row.addresses.iter().map(|one| Family::of(one.address)).collect();
+        if !matches!(families[..], [_] | [Family::V4, Family::V6]) {
+            let what = format!("{id}: {:?}", row.addresses);
+            return Some(Violation { invariant: "an attachment has an address, and at most one of a family", what });
+        }
+        for address in row.addresses.iter().map(|one| one.address) {
+            // If every attachment of an address agrees with the first one, they all agree with each other.
+            if let Some((first, theirs)) = self.attachments_of(address).next()
+                && (&first.node, &first.interface, &theirs.pod.uid) != (&id.node, &id.interface, &row.pod.uid)
+            {
+                let what = format!("{address} is on {first} and on {id}");
+                return Some(Violation { invariant: "an address is on one interface of one Pod", what });
+            }
+            let is_kept = self.tables().cooling().get(&address).is_some_and(|row| row.until.is_none());
+            if !is_kept && !self.tables().grants().contains_key(&address) {
+                let what = format!("{address} on {id}");
+                return Some(Violation { invariant: "an attached address is held or kept", what });
+            }
+        }
+        None
     }
 
     /// `used + free = total`, counted from rows.
@@ -213,6 +247,7 @@ impl Ledger {
             ("who holds what", ours.holders == theirs.holders),
             ("what Namespaces hold", ours.shares == theirs.shares),
             ("deadlines", ours.deadlines == theirs.deadlines && ours.lost == theirs.lost),
+            ("where addresses are attached", ours.attached == theirs.attached),
             ("who names which pool", ours.naming == theirs.naming),
             ("which work is left", ours.pending == theirs.pending && ours.pool_works == theirs.pool_works),
             ("who waits, and since when", ours.waiters == theirs.waiters),
@@ -254,6 +289,11 @@ impl Ledger {
             Some(Key::Ordinal(at)) => Bound::Excluded(at.clone()),
             _ => Bound::Unbounded,
         };
+        let (agent, attachment) = match after {
+            Some(Key::Agent(node)) => (Bound::Excluded(node.clone()), Bound::Unbounded),
+            Some(Key::Attachment(id)) => (Bound::Unbounded, Bound::Excluded(id.clone())),
+            _ => (Bound::Unbounded, Bound::Unbounded),
+        };
         // A kind of row that lies before `after` is passed over whole.
         let skip = |of: fn(IpAddr) -> Key| after.is_some_and(|after| *after > of(LAST));
         let grants = tables.grants().range((from(grant), Bound::Unbounded)).map(|(k, _)| Key::Grant(*k));
@@ -261,12 +301,18 @@ impl Ledger {
         let ordinals = tables.ordinals().range((ordinal, Bound::Unbounded)).map(|(k, _)| Key::Ordinal(k.clone()));
         let placements =
             tables.placements().range((from(placement), Bound::Unbounded)).map(|(k, _)| Key::Placement(*k));
-        let after_ordinals = matches!(after, Some(Key::Placement(_)));
+        let agents = tables.agents().range::<Name, _>((agent, Bound::Unbounded)).map(|(k, _)| Key::Agent(k.clone()));
+        let attachments =
+            tables.attachments().range((attachment, Bound::Unbounded)).map(|(k, _)| Key::Attachment(k.clone()));
+        let after_ordinals = matches!(after, Some(Key::Placement(_) | Key::Agent(_) | Key::Attachment(_)));
+        let after_agents = matches!(after, Some(Key::Attachment(_)));
         let keys = grants
             .take_while(|_| !skip(Key::Grant))
             .chain(coolings.take_while(|_| !skip(Key::Cooling)))
             .chain(ordinals.take_while(|_| !after_ordinals))
-            .chain(placements)
+            .chain(placements.take_while(|_| !skip(Key::Placement)))
+            .chain(agents.take_while(|_| !after_agents))
+            .chain(attachments)
             .filter_map(behind);
         let keys: Vec<Key> = keys.take(limit).collect();
         let found = keys.iter().filter_map(|key| self.check_row(key)).collect();
@@ -280,6 +326,8 @@ impl Ledger {
             Key::Cooling(address) => self.check_cooling(*address),
             Key::Placement(address) => self.check_placement(*address),
             Key::Ordinal((id, ordinal)) => self.check_ordinal(id, *ordinal),
+            Key::Agent(node) => self.check_agent(node),
+            Key::Attachment(id) => self.check_attachment(id),
             _ => None,
         }
     }

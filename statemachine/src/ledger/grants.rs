@@ -10,7 +10,7 @@ use super::search::Ask;
 use super::tenants::Tenant;
 use crate::command::{Contiguity, Grant, Owner, OwnerRef, PodOwner, ReleaseGrant, ReserveSpec};
 use crate::holder::Holder;
-use crate::object::{PoolId, Source};
+use crate::object::{PoolId, PoolKind, Source};
 use crate::outcome::{Granted, Outcome, Rejection};
 use crate::row::GrantRow;
 use crate::{Family, Name};
@@ -41,13 +41,18 @@ fn check_grant(grant: &Grant) -> Result<(), Rejection> {
     if grant.pools.is_empty() {
         return Err(malformed("pools", "", "at least one pool"));
     }
-    if grant.pools.len() > ReserveSpec::POOLS_MAX {
+    check_wish(&grant.pools, &grant.addresses)
+}
+
+/// Refuses too many pools, and too many addresses by name: R9.5.
+pub(super) fn check_wish(pools: &[Name], addresses: &[IpAddr]) -> Result<(), Rejection> {
+    if pools.len() > ReserveSpec::POOLS_MAX {
         let allowed = format!("at most {} pools", ReserveSpec::POOLS_MAX);
-        return Err(malformed("pools", &format!("{} pools", grant.pools.len()), &allowed));
+        return Err(malformed("pools", &format!("{} pools", pools.len()), &allowed));
     }
     for family in Family::ALL {
         let asked: Vec<String> =
-            grant.addresses.iter().filter(|a| Family::of(**a) == family).map(IpAddr::to_string).collect();
+            addresses.iter().filter(|a| Family::of(**a) == family).map(IpAddr::to_string).collect();
         if asked.len() > 1 {
             return Err(malformed("addresses", &asked.join(","), "at most one address of each family"));
         }
@@ -82,11 +87,7 @@ impl Ledger {
                 return Ok(Outcome::default());
             }
         }
-        let pools: Vec<PoolId> =
-            grant.pools.iter().map(|name| PoolId { kind: grant.kind, name: name.clone() }).collect();
-        if let Some(missing) = pools.iter().find(|pool| !self.tables().pools().contains_key(*pool)) {
-            return Err(unknown(missing.kind.name(), &missing.name));
-        }
+        let pools = self.known_pools(grant.kind, &grant.pools)?;
         let (new, tenant) = (grant.owner.holder(source), Tenant::of(&grant.owner));
         let held = self.held_by(&OwnerKey::of(&new));
         if held.is_empty() {
@@ -121,7 +122,7 @@ impl Ledger {
     }
 
     /// The addresses that a Pod of this name holds outside reservations, ascending.
-    pub(super) fn held_by_pod(&self, namespace: &Name, name: &Name) -> Vec<(IpAddr, GrantRow)> {
+    pub fn held_by_pod(&self, namespace: &Name, name: &Name) -> Vec<(IpAddr, GrantRow)> {
         self.held_by(&OwnerKey::Pod(namespace.clone(), name.clone()))
     }
 
@@ -154,12 +155,21 @@ impl Ledger {
         }
     }
 
-    fn of_family(&self, pools: &[PoolId], family: Family) -> Vec<PoolId> {
+    /// R9.6
+    pub(super) fn known_pools(&self, kind: PoolKind, names: &[Name]) -> Result<Vec<PoolId>, Rejection> {
+        let pools: Vec<PoolId> = names.iter().map(|name| PoolId { kind, name: name.clone() }).collect();
+        match pools.iter().find(|pool| !self.tables().pools().contains_key(*pool)) {
+            Some(missing) => Err(unknown(kind.name(), &missing.name)),
+            None => Ok(pools),
+        }
+    }
+
+    pub(super) fn of_family(&self, pools: &[PoolId], family: Family) -> Vec<PoolId> {
         pools.iter().filter(|pool| self.family_of(pool) == Some(family)).cloned().collect()
     }
 
     /// Grants one address of each family of the pools, or nothing: R9.1, R9.2, R20.10.
-    fn grant_new(
+    pub(super) fn grant_new(
         &mut self,
         new: &Holder,
         tenant: Option<Tenant<'_>>,

@@ -46,7 +46,7 @@ impl Ledger {
             (_, true) => self.tables().pools().get(&pool).map_or(0, |row| row.wanted.cool_down),
             (_, false) => retired.map_or(0, |row| row.cool_down),
         };
-        let is_kept = self.tables().lost().contains_key(&address);
+        let is_kept = self.may_be_in_use(address);
         let since = self.now.time;
         let until = (cool_down > 0 && !is_kept).then(|| since.saturating_add(cool_down));
         let strict = until.is_some() && live && self.tables().pools().get(&pool).is_some_and(|row| row.wanted.strict);

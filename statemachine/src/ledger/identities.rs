@@ -50,6 +50,11 @@ impl Ledger {
         self.held_by_pod(namespace, name).into_iter().filter(own).map(|(address, _)| address).collect()
     }
 
+    /// Whether the Pod of this UID is bound to an ordinal.
+    pub fn is_bound(&self, uid: &Name) -> bool {
+        self.holders().bound_by_uid(uid).is_some()
+    }
+
     /// The addresses that a named owner holds, ascending.
     pub fn addresses_of_owner(&self, name: &Name) -> Vec<IpAddr> {
         self.holders().of_owner(&OwnerKey::Named(name.clone())).collect()

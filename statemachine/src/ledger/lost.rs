@@ -7,24 +7,30 @@ use super::Ledger;
 use super::refusals::{malformed, unknown};
 use crate::change::{Cause, Event};
 use crate::command::{Fence, Kubelet, LosePod};
-use crate::holder::PodRef;
+use crate::holder::{Holder, PodRef};
 use crate::mode::Mode;
 use crate::outcome::{Outcome, Rejection};
 use crate::row::{CoolingRow, LostPod, LostRow, NodeRow};
 
 impl Ledger {
-    /// R19.1, R19.3, R19.12
+    /// R19.1, R19.3, R19.12, R19.13
     pub(super) fn lose_pod(&mut self, command: &LosePod) -> Result<Outcome, Rejection> {
         if command.node.as_ref().is_some_and(|node| node.is_empty() || node.len() > 253) {
             return Err(malformed("node", command.node.as_deref().unwrap_or_default(), "1 to 253 bytes"));
         }
-        if self.mode() == Mode::Antrea {
+        if self.mode() == Mode::Antrea || self.has_agent(command.node.as_ref()) {
             return Ok(Outcome::default());
         }
         let LosePod { namespace, name, uid, node, grace } = command.clone();
         let since = self.now.time;
         let until = since.saturating_add(self.tables().settings().lost_pod_age);
-        let addresses = self.addresses_of_pod(&namespace, &name, &uid);
+        let mut addresses = self.addresses_of_pod(&namespace, &name, &uid);
+        // A bound Pod can hold addresses outside its reservation, too: R16.24, R21.12.
+        let is_own = |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.uid == uid);
+        let held = self.held_by_pod(&namespace, &name);
+        addresses.extend(held.iter().filter(|(_, row)| is_own(&row.holder)).map(|(address, _)| *address));
+        addresses.sort_unstable();
+        addresses.dedup();
         let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
         let lost = LostPod { pod, node, grace, since, until };
         if self.derived().lost.end_of(self.tables(), &lost) > since {
@@ -51,17 +57,32 @@ impl Ledger {
         self.put(address, LostRow { pods });
     }
 
-    /// R19.8, R19.10
+    /// Whether a Pod may run with an address, so that it is kept when it is freed: R19.9.
+    pub(super) fn may_be_in_use(&self, address: IpAddr) -> bool {
+        self.tables().lost().contains_key(&address) || self.derived().attached.contains_key(&address)
+    }
+
+    /// The row of an address that is kept, although no Pod can run with it any more.
+    pub(super) fn kept_in_vain(&self, address: IpAddr) -> Option<&CoolingRow> {
+        self.tables().cooling().get(&address).filter(|row| row.until.is_none() && !self.may_be_in_use(address))
+    }
+
+    /// R19.8
     pub(super) fn end_lost_pods(&mut self, address: IpAddr) {
         self.now.cause = Cause::Deadline;
-        let kept = self.tables().cooling().get(&address).filter(|row| row.until.is_none()).cloned();
+        self.remove::<LostRow>(&address);
+        self.tell_pods_ended(address);
+    }
+
+    /// R19.10
+    pub(super) fn tell_pods_ended(&mut self, address: IpAddr) {
+        let kept = self.kept_in_vain(address).cloned();
         let pool = self.spaces().pool_with(address).cloned();
         let cool_down = pool.as_ref().and_then(|pool| self.tables().pools().get(pool)).map(|row| &row.wanted);
         let (cool_down, strict) = cool_down.map_or((0, false), |wanted| (wanted.cool_down, wanted.strict));
         let since = self.now.time;
         let until = kept.as_ref().filter(|_| cool_down > 0).map(|_| since.saturating_add(cool_down));
         let stamp = self.emit(Event::PodsEnded { address, cooling_until: until });
-        self.remove::<LostRow>(&address);
         if let Some(row) = kept {
             match until {
                 Some(_) => self.put(address, CoolingRow { since, until, strict, ..row }),
@@ -84,6 +105,7 @@ impl Ledger {
             let stamp = self.emit(Event::Fenced { node: node.clone() });
             self.put(node.clone(), NodeRow { fenced: true, stamp, ..row });
         }
+        self.remove_agent(node);
         Ok(Outcome::default())
     }
 }

@@ -4,13 +4,15 @@
 //! this file; from the commands down to the rows, the others are:
 //!
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`, `settings`, `sweep`,
-//!   `observe`, `adopt`;
+//!   `observe`, `adopt`, `agents`, `attachments`;
 //! - what follows from them: `work` on a reservation, with `plan` and `retention`, which decide it; `waiting`;
 //! - addresses: `tenants` says whose pools they may come from, `search` finds them, `holding` grants and frees them;
 //! - rows: `state` changes them and what is `derived`, and can take both back;
 //! - questions: `preview`, `views` and `blocks`, `identities`, `check`.
 
 mod adopt;
+mod agents;
+mod attachments;
 mod blocks;
 mod check;
 mod derived;
@@ -188,8 +190,8 @@ impl Ledger {
         self.state.tables()
     }
 
-    /// When an entry should be applied even if nobody has a command: at the next end of a retention, a cool-down or a lost
-    /// Pod. It is 0, which means at once, if the latest entry may have left work to the next.
+    /// When an entry should be applied even if nobody has a command: at the next deadline (R1.8). It is 0, which means
+    /// at once, if the latest entry may have left work to the next.
     pub fn next_deadline(&self) -> Option<Millis> {
         if self.unfinished {
             return Some(0);
@@ -230,6 +232,7 @@ impl Ledger {
                 Deadline::Retention(id, ordinal) => self.end_retention(&id, ordinal),
                 Deadline::CoolDown(address) => self.end_cool_down(address),
                 Deadline::LostPods(address) => self.end_lost_pods(address),
+                Deadline::Attachments(node) => self.end_first_attachment(&node),
             }
             self.consequences();
             self.state.commit();
@@ -309,6 +312,10 @@ impl Ledger {
             Action::RaiseRules(raise) => self.raise_rules(raise),
             Action::Fence(fence) => self.fence(fence),
             Action::LosePod(lose) => self.lose_pod(lose),
+            Action::PutAgent(put) => self.put_agent(put),
+            Action::DeleteAgent(delete) => self.delete_agent(delete),
+            Action::Attach(attach) => self.attach(source, attach),
+            Action::Detach(detach) => self.detach(detach),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => Ok(Outcome::default()),
         }

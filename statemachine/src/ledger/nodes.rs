@@ -71,6 +71,9 @@ impl Ledger {
             self.node_causes.insert(put.name.clone(), self.now.cause.clone());
             self.put(put.name.clone(), row);
         }
+        if put.kubelet == Kubelet::OutOfService || old.is_some_and(|old| old.uid != put.uid) {
+            self.remove_agent(&put.name);
+        }
         Ok(outcome)
     }
 
@@ -84,6 +87,7 @@ impl Ledger {
         self.emit(Event::Deleted(ObjectId::Node(delete.name.clone())));
         self.node_causes.insert(delete.name.clone(), self.now.cause.clone());
         self.remove::<NodeRow>(&delete.name);
+        self.remove_agent(&delete.name);
         Ok(Outcome::default())
     }
 

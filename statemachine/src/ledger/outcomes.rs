@@ -77,7 +77,7 @@ impl Ledger {
         noted.into_iter().map(|(.., note)| note.clone()).collect()
     }
 
-    fn recorded_waiting(&self, id: &StatefulSetId) -> Vec<Waiting> {
+    pub(super) fn recorded_waiting(&self, id: &StatefulSetId) -> Vec<Waiting> {
         let waiting = self.tables().reservations().get(id).and_then(|row| row.waiting.as_ref());
         waiting.map(|(_, waiting)| waiting.clone()).unwrap_or_default()
     }

@@ -63,9 +63,12 @@ impl Ledger {
         if ask.count != 1 || matches!(ask.owner, OwnerKey::Reservation(_)) {
             return None;
         }
+        // A Pod could not start with an address that another attachment still has: R21.22.
+        let is_pod = matches!(ask.owner, OwnerKey::Pod(..));
+        let is_blocked = |address: &IpAddr| is_pod && self.derived().attached.contains_key(address);
         ask.pools.iter().find_map(|pool| {
             let space = self.spaces().pool(pool)?;
-            let address = cooled.iter().find(|address| space.is_closed(**address))?;
+            let address = cooled.iter().find(|address| space.is_closed(**address) && !is_blocked(address))?;
             Some((pool.clone(), vec![*address]))
         })
     }

@@ -110,6 +110,10 @@ fn owners(event: &Event, text: &mut String, mut each: impl FnMut(&str)) {
             one(&|text| put(text, &["egress/", egress]));
             one(&|text| put(text, &["node/", from]));
         }
+        Event::Attached { id, pod, .. } | Event::Detached { id, had: Some((_, pod)) } => {
+            one(&|text| put_pod(pod, text));
+            one(&|text| put(text, &["node/", &id.node]));
+        }
         _ => {}
     }
 }
@@ -121,6 +125,8 @@ fn address_of(event: &Event) -> Option<IpAddr> {
         | Event::Released { address, .. }
         | Event::Placed { address, .. }
         | Event::Unplaced { address, .. }
+        | Event::Attached { address, .. }
+        | Event::Detached { had: Some((address, _)), .. }
         | Event::Conflict(Conflict { address, .. }) => Some(*address),
         _ => None,
     }

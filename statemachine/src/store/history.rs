@@ -11,6 +11,7 @@ use super::interval::{Edge, Interval, Subject};
 use super::locks::shared;
 use super::meta::Extent;
 use super::{Store, index};
+use crate::attachment::{AttachmentId, AttachmentRow};
 use crate::change::Event;
 use crate::holder::{Holder, PodRef};
 use crate::object::StatefulSetId;
@@ -50,6 +51,7 @@ enum Slot {
     Held(IpAddr),
     Carried(IpAddr),
     Bound(StatefulSetId, u32),
+    Attached(IpAddr, AttachmentId),
 }
 
 impl Subject {
@@ -58,6 +60,7 @@ impl Subject {
             Subject::Held { address, .. } => Slot::Held(*address),
             Subject::Carried { address, .. } => Slot::Carried(*address),
             Subject::Bound { id, ordinal, .. } => Slot::Bound(id.clone(), *ordinal),
+            Subject::Attached { address, id, .. } => Slot::Attached(*address, id.clone()),
         }
     }
 }
@@ -78,7 +81,10 @@ impl Whose<'_> {
 
     fn is(&self, subject: &Subject) -> bool {
         match (self, subject) {
-            (Whose::Address(of), Subject::Held { address, .. } | Subject::Carried { address, .. }) => of == address,
+            (
+                Whose::Address(of),
+                Subject::Held { address, .. } | Subject::Carried { address, .. } | Subject::Attached { address, .. },
+            ) => of == address,
             (Whose::Address(_), Subject::Bound { .. }) => false,
             (Whose::Owner(of), Subject::Held { holder, .. }) => *of == owner_text(holder),
             (Whose::Owner(of), Subject::Carried { egress, node, .. }) => {
@@ -89,6 +95,9 @@ impl Whose<'_> {
                 let former = false;
                 *of == owner_text(&Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former })
                     || *of == pod_text(pod)
+            }
+            (Whose::Owner(of), Subject::Attached { id, pod, .. }) => {
+                of.strip_prefix("node/").is_some_and(|name| name == &*id.node) || *of == pod_text(pod)
             }
         }
     }
@@ -114,6 +123,8 @@ fn ended_and_begun(event: Event) -> (Option<Subject>, Option<Subject>) {
             Some(Subject::Carried { address, egress, node: to }),
         ),
         Event::Unplaced { address, egress, from, .. } => (Some(Subject::Carried { address, egress, node: from }), None),
+        Event::Attached { address, id, pod } => (None, Some(Subject::Attached { address, id, pod })),
+        Event::Detached { id, had: Some((address, pod)) } => (Some(Subject::Attached { address, id, pod }), None),
         _ => (None, None),
     }
 }
@@ -126,7 +137,7 @@ impl Store {
         changes(&shared(&self.disk), self.history_extent(), after, limit)
     }
 
-    /// Who held an address and which Node carried it, the latest first.
+    /// Who held an address, which Node carried it and where it was attached, the latest first.
     ///
     /// Returns at most `limit` intervals that began before the revision `before`, if that is given. For the next page,
     /// `before` is the revision of the last interval's `from`. Intervals that began before the history come last, all
@@ -140,8 +151,8 @@ impl Store {
         self.intervals(&Whose::Address(address), before, limit)
     }
 
-    /// What an owner held, carried or was bound to, in the pages of [`Store::history_of_address`]. The owner is named
-    /// by the text that [`owner_text`] gives, and a Node by `node/NAME`.
+    /// What an owner held, carried, had attached or was bound to, in the pages of [`Store::history_of_address`]. The
+    /// owner is named by the text that [`owner_text`] gives, and a Node by `node/NAME`.
     pub fn history_of_owner(
         &self,
         owner: &str,
@@ -228,11 +239,15 @@ impl Store {
                 let tables = ledger.tables();
                 tables.grants().get(address).into_iter().for_each(|row| add(held(*address, row), row.stamp));
                 tables.placements().get(address).into_iter().for_each(|row| add(carried(*address, row), row.stamp));
+                for (id, row) in ledger.attachments_of(*address) {
+                    attached(id, row, &mut add);
+                }
             });
             return;
         }
         self.scan(Tables::grants, |address, row| add(held(*address, row), row.stamp));
         self.scan(Tables::placements, |address, row| add(carried(*address, row), row.stamp));
+        self.scan(Tables::attachments, |id, row| attached(id, row, &mut add));
         self.scan(Tables::ordinals, |(id, ordinal), row| {
             if let Some(bound) = &row.pod {
                 add(Subject::Bound { id: id.clone(), ordinal: *ordinal, pod: bound.pod.clone() }, row.stamp);
@@ -263,4 +278,13 @@ fn held(address: IpAddr, row: &GrantRow) -> Subject {
 
 fn carried(address: IpAddr, row: &PlacementRow) -> Subject {
     Subject::Carried { address, egress: row.egress.clone(), node: row.node.clone() }
+}
+
+/// Calls `each` for every address of an attachment. The row has the stamp of the last one, and the changes of the
+/// others came right before it: R21.16.
+fn attached(id: &AttachmentId, row: &AttachmentRow, each: &mut impl FnMut(Subject, Stamp)) {
+    for (earlier, it) in (0..).zip(row.addresses.iter().rev()) {
+        let stamp = Stamp { revision: row.stamp.revision.saturating_sub(earlier), ..row.stamp };
+        each(Subject::Attached { address: it.address, id: id.clone(), pod: row.pod.clone() }, stamp);
+    }
 }

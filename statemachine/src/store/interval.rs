@@ -1,7 +1,8 @@
-//! Intervals of the history: from when to when someone held an address, a Node carried it, or a Pod was bound.
+//! Intervals of the history: from when to when an address was held, carried or attached, or a Pod was bound.
 
 use std::net::IpAddr;
 
+use crate::attachment::AttachmentId;
 use crate::change::{Cause, Change};
 use crate::holder::{Holder, PodRef};
 use crate::object::{PoolId, StatefulSetId};
@@ -46,6 +47,15 @@ pub enum Subject {
         id: StatefulSetId,
         /// The ordinal.
         ordinal: u32,
+        /// The Pod.
+        pod: PodRef,
+    },
+    /// An interface of a Pod's sandbox had an address. A sandbox that is made anew may overlap with the former one.
+    Attached {
+        /// The address.
+        address: IpAddr,
+        /// The attachment.
+        id: AttachmentId,
         /// The Pod.
         pod: PodRef,
     },

@@ -9,7 +9,7 @@ const ROW: u8 = 0x10;
 /// The lowest first byte of a row's key.
 pub(crate) const ROWS: u8 = ROW;
 /// Every row's key begins with a byte below this one.
-pub(crate) const ROWS_END: u8 = 0x20;
+pub(crate) const ROWS_END: u8 = CHANGES;
 /// The key of a block of changes is this byte and the revision of the first change.
 pub(crate) const CHANGES: u8 = 0x40;
 /// The keys of the index begin with this byte: see `index`.
@@ -65,6 +65,7 @@ mod tests {
 
     use super::*;
     use crate::Name;
+    use crate::attachment::AttachmentId;
     use crate::object::StatefulSetId;
     use crate::object::{PoolId, PoolKind};
 
@@ -95,9 +96,13 @@ mod tests {
             (set, any::<u32>()).prop_map(Key::Ordinal),
             any_name().prop_map(Key::Egress),
             any_name().prop_map(Key::EgressRest),
+            address.clone().prop_map(Key::Lost),
             address.prop_map(Key::Placement),
             any_name().prop_map(Key::Node),
             Just(Key::Adoption(())),
+            any_name().prop_map(Key::Agent),
+            (any_name(), any_name(), any_name())
+                .prop_map(|(node, container, interface)| Key::Attachment(AttachmentId { node, container, interface })),
         ]
     }
 
@@ -105,6 +110,13 @@ mod tests {
         let mut bytes = Vec::new();
         encode_key(key, &mut bytes);
         bytes
+    }
+
+    #[test]
+    fn every_kind_of_row_lies_where_a_start_reads_rows() {
+        for kind in crate::kinds::KINDS {
+            assert!((ROWS..ROWS_END).contains(&(ROW + kind.tag)), "{}", kind.name);
+        }
     }
 
     proptest! {

@@ -1,10 +1,13 @@
 //! One value of every variant of everything that is stored or logged. The exhaustive lists make a new variant fail to
 //! compile here until it is counted, and then fail the test until it has a sample.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
+use holdfast_statemachine::attachment::{
+    AgentRow, Attach, AttachmentId, AttachmentRow, DeleteAgent, Detach, InterfaceAddress, PutAgent,
+};
 use holdfast_statemachine::change::{Cause, Change, Event, MoveReason};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Fence, Gone, Grant, Kubelet, Labels, LosePod,
@@ -32,10 +35,12 @@ macro_rules! variants {
 
 variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::PoolUse(..), Key::Retired(..),
     Key::Grant(..), Key::Cooling(..), Key::Reservation(..), Key::Ordinal(..), Key::Egress(..), Key::EgressRest(..),
-    Key::Placement(..), Key::Node(..), Key::Adoption(..), Key::PoolWork(..), Key::Lost(..));
+    Key::Placement(..), Key::Node(..), Key::Adoption(..), Key::PoolWork(..), Key::Lost(..), Key::Agent(..),
+    Key::Attachment(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
-    Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..));
+    Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
+    Row::Attachment(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -43,13 +48,14 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::DeleteEgress(..), Action::PutNode(..), Action::DeleteNode(..), Action::Drain(..), Action::Undrain(..),
     Action::Pin(..), Action::Unpin(..), Action::Rebalance(..), Action::PutSettings(..), Action::Sweep(..),
     Action::Observe(..), Action::Adopt(..), Action::RaiseRules(..), Action::Fence(..), Action::LosePod(..),
-    Action::ReleaseRetained(..));
+    Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
     Event::Unplaced { .. }, Event::Pinned { .. }, Event::Drained { .. }, Event::Retired { .. }, Event::Settings,
     Event::AdoptionBegun { .. }, Event::Conflict(..), Event::AdoptionEnded { .. }, Event::Rules { .. },
-    Event::PodLost { .. }, Event::PodsEnded { .. }, Event::Fenced { .. });
+    Event::PodLost { .. }, Event::PodsEnded { .. }, Event::Fenced { .. }, Event::AgentAccepted { .. },
+    Event::AgentRemoved { .. }, Event::Attached { .. }, Event::Detached { .. });
 variants!(REASONS, MoveReason: MoveReason::Homeless, MoveReason::NodeNotReady, MoveReason::NodeGone,
     MoveReason::NodeMismatch, MoveReason::OverCapacity, MoveReason::NodeDrained, MoveReason::Pin,
     MoveReason::Rebalance, MoveReason::Recomputed, MoveReason::AddressGone);
@@ -63,7 +69,9 @@ variants!(REJECTIONS, Rejection: Rejection::Malformed { .. }, Rejection::Immutab
     Rejection::PlacementsChanged { .. }, Rejection::Policy { .. },
     Rejection::NotAdopted, Rejection::NotAdopting, Rejection::OtherMode { .. }, Rejection::Mode { .. },
     Rejection::WouldUnplace { .. }, Rejection::NotYet { .. }, Rejection::NodeReady { .. },
-    Rejection::Barred(..), Rejection::StillNeeded { .. });
+    Rejection::Barred(..), Rejection::StillNeeded { .. }, Rejection::OutOfService { .. }, Rejection::OtherAgent { .. },
+    Rejection::NoAgent { .. }, Rejection::Detached { .. }, Rejection::OtherPod { .. }, Rejection::Unreserved { .. },
+    Rejection::InUse { .. });
 variants!(NEEDS, Need: Need::Pod(..), Need::Wanted, Need::Undeclared);
 variants!(BARRED, Barred: Barred::NotForNamespace { .. }, Barred::OverQuota { .. });
 variants!(CONFLICTS, ConflictReason: ConflictReason::Held { .. }, ConflictReason::UnknownPool, ConflictReason::Outside,
@@ -110,6 +118,10 @@ fn stamp() -> Stamp {
 
 fn pod() -> PodRef {
     PodRef { namespace: n("shop"), name: n("db-1"), uid: n("u1"), container_id: Some(n("c1")), interface: None }
+}
+
+fn attachment() -> AttachmentId {
+    AttachmentId { node: n("node-1"), container: n("c1"), interface: n("eth0") }
 }
 
 fn manifests() -> Source {
@@ -186,12 +198,34 @@ pub fn keys() -> Vec<Key> {
         Key::Adoption(()),
         Key::PoolWork(external_pool()),
         Key::Lost(v4()),
+        Key::Agent(n("node-1")),
+        Key::Attachment(attachment()),
     ]
 }
 
 fn cooling() -> CoolingRow {
     let (since, until) = (1_600_000_000_000, Some(1_700_000_000_000));
     CoolingRow { since, until, strict: true, former: ordinal(), pool: ip_pool() }
+}
+
+fn agent_row() -> AgentRow {
+    // Fingerprints are stored, so the way in which they are computed is part of the format.
+    let detached = VecDeque::from([attachment().fingerprint(), 7]);
+    AgentRow { machine: n("m1"), boot: n("b1"), detached, stamp: stamp() }
+}
+
+fn attachment_row() -> AttachmentRow {
+    AttachmentRow {
+        pod: pod(),
+        network: n("net"),
+        boot: n("b1"),
+        sandbox: n("/run/netns/c1"),
+        addresses: vec![
+            InterfaceAddress { address: v4(), prefix_length: 16, gateway: n("10.0.0.1") },
+            InterfaceAddress { address: v6(), prefix_length: 64, gateway: n("2001:db8::1") },
+        ],
+        stamp: stamp(),
+    }
 }
 
 pub fn rows() -> Vec<Row> {
@@ -289,6 +323,8 @@ pub fn rows() -> Vec<Row> {
                 until: 1_700_000_000_000,
             }],
         }),
+        Row::Agent(agent_row()),
+        Row::Attachment(attachment_row()),
     ]
 }
 
@@ -412,6 +448,19 @@ fn later_actions() -> Vec<Action> {
         Action::Adopt(Adopt::Held(adopt_items())),
         Action::Adopt(Adopt::End),
         Action::ReleaseRetained(ReleaseRetained { id: set(), ordinal: Some(1) }),
+        Action::PutAgent(PutAgent { node: n("node-1"), machine: n("m1"), boot: n("b1") }),
+        Action::DeleteAgent(DeleteAgent { node: n("node-1"), boot: n("b1") }),
+        Action::Attach(Attach {
+            id: attachment(),
+            boot: n("b1"),
+            pod: pod(),
+            network: n("net"),
+            sandbox: n("/run/netns/c1"),
+            pools: vec![n("blue"), n("blue6")],
+            addresses: vec![v4(), v6()],
+            namespace_labels: labels(),
+        }),
+        Action::Detach(Detach { id: attachment(), boot: n("b1") }),
     ]
 }
 
@@ -484,6 +533,11 @@ pub fn events() -> Vec<Event> {
         Event::PodLost { address, pod: pod(), node: Some(n("node-1")) },
         Event::PodsEnded { address, cooling_until: Some(1_700_000_000_000) },
         Event::Fenced { node: n("node-1") },
+        Event::AgentAccepted { node: n("node-1"), boot: n("b1") },
+        Event::AgentRemoved { node: n("node-1") },
+        Event::Attached { address, id: attachment(), pod: pod() },
+        Event::Detached { id: attachment(), had: Some((address, pod())) },
+        Event::Detached { id: attachment(), had: None },
     ]);
     events
 }
@@ -596,5 +650,14 @@ pub fn rejections() -> Vec<Rejection> {
     ];
     let needed = |why| Rejection::StillNeeded { id: set(), ordinal: 1, why };
     rejections.extend(needs().into_iter().map(needed));
+    rejections.extend([
+        Rejection::OutOfService { node: n("node-1") },
+        Rejection::OtherAgent { node: n("node-1") },
+        Rejection::NoAgent { node: n("node-1") },
+        Rejection::Detached { id: attachment() },
+        Rejection::OtherPod { pod: pod() },
+        Rejection::Unreserved { id: set(), ordinal: 1, waiting: vec![Waiting::Queued] },
+        Rejection::InUse { address: v4(), by: attachment(), pod: pod() },
+    ]);
     rejections
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_statemachine::attachment::{Attach, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, EgressItem, Grant, Kubelet, Labels, LosePod, Owner, OwnerRef,
     PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve,
     ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
 };
-use holdfast_statemachine::row::{EgressRow, Holder, Pending};
+use holdfast_statemachine::row::{EgressRow, Holder, Pending, PodRef};
 use holdfast_statemachine::{
     Action, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, PoolKind, Rejection, Row, Source,
     Waiting,
@@ -134,6 +135,34 @@ pub fn put_egress(name: &str, created: i64, items: Vec<EgressItem>) -> PutEgress
 pub fn put_node(name: &str) -> PutNode {
     let (name, labels, kubelet) = (name.into(), BTreeMap::new(), Kubelet::Ready);
     PutNode { name, uid: "u".into(), labels, ready: true, capacity: None, kubelet }
+}
+
+pub fn put_agent(node: &str, machine: &str, boot: &str) -> Action {
+    Action::PutAgent(PutAgent { node: node.into(), machine: machine.into(), boot: boot.into() })
+}
+
+/// Asks pool `p` for `eth0` of a Pod in namespace `n`, in the boot `b1`.
+pub fn attach(node: &str, container: &str, pod: &str, uid: &str) -> Attach {
+    Attach {
+        id: AttachmentId { node: node.into(), container: container.into(), interface: "eth0".into() },
+        boot: "b1".into(),
+        pod: PodRef { namespace: "n".into(), name: pod.into(), uid: uid.into(), container_id: None, interface: None },
+        network: "net".into(),
+        sandbox: format!("/run/netns/{container}").into(),
+        pools: vec!["p".into()],
+        addresses: Vec::new(),
+        namespace_labels: Labels::new(),
+    }
+}
+
+/// The same Attach for another interface.
+pub fn on_interface(attach: &Attach, interface: &str) -> Attach {
+    Attach { id: AttachmentId { interface: interface.into(), ..attach.id.clone() }, ..attach.clone() }
+}
+
+/// Ends what an Attach begins.
+pub fn detach(attach: &Attach) -> Action {
+    Action::Detach(Detach { id: attach.id.clone(), boot: attach.boot.clone() })
 }
 
 impl<M: Machine> Fixture<M> {

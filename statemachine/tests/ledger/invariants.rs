@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::{Reserve, ReserveSpec, Retention, StatefulSetId};
+use holdfast_statemachine::command::{Kubelet, Reserve, ReserveSpec, Retention, StatefulSetId};
 use holdfast_statemachine::row::{EgressItemRow, Holder, OrdinalRow, Policy, ReservationRow, Settings};
 use holdfast_statemachine::{Action, Change, Command, Entry, Event, Family, Key, Name, PoolId, Range, Row};
 use proptest::prelude::*;
@@ -26,6 +26,7 @@ pub fn hold(before: &Rows, after: &Rows, entry: &Entry, changes: &[Change], spen
     placements_are_of_granted_addresses(after)?;
     held_addresses_lie_in_their_pools(after)?;
     closed_addresses_go_to_their_former_holders(before, entry, changes)?;
+    attached_addresses_are_exclusive(after)?;
     pools_do_not_overlap(after)?;
     nothing_waits_in_vain(after, spent)?;
     if !may_be_behind(before, after, changes) {
@@ -83,6 +84,15 @@ fn rows_go_together(rows: &Rows) -> Held {
             (Key::EgressRest(name), Row::EgressRest(rest)) => {
                 prop_assert!(rows.contains_key(&Key::Egress(name.clone())), "Egress {name} is not there");
                 prop_assert!(!rest.text.is_empty(), "Egress {name} has an empty rest");
+            }
+            (Key::Agent(node), _) => {
+                let declared = rows.get(&Key::Node(node.clone()));
+                let in_service = matches!(declared, Some(Row::Node(row)) if row.kubelet != Kubelet::OutOfService);
+                prop_assert!(in_service, "Node {node} has an agent, and is {declared:?}");
+            }
+            (Key::Attachment(id), Row::Attachment(row)) => {
+                let families: Vec<Family> = row.addresses.iter().map(|one| Family::of(one.address)).collect();
+                prop_assert!(matches!(families[..], [_] | [Family::V4, Family::V6]), "{id} has {families:?}");
             }
             (Key::Ordinal((id, ordinal)), _) => {
                 prop_assert!(reservation(rows, id).is_some(), "ordinal {ordinal} of {id}, which is not there");
@@ -283,6 +293,28 @@ fn closed_addresses_go_to_their_former_holders(before: &Rows, entry: &Entry, cha
             (former, holder) => crate::model::same_owner(former, holder),
         };
         prop_assert!(!row.is_closed() || is_own, "{address} is closed for {}, and {holder} gets it", row.former);
+    }
+    Ok(())
+}
+
+/// An address is on one interface of one Pod on one Node: R21.1. If it is freed, it is kept for exactly as long as it
+/// has attachments or lost Pods: R21.20.
+fn attached_addresses_are_exclusive(rows: &Rows) -> Held {
+    let mut users = BTreeMap::new();
+    for (key, row) in rows {
+        let (Key::Attachment(id), Row::Attachment(row)) = (key, row) else { continue };
+        let user = (&id.node, &row.pod.uid, &id.interface);
+        for address in row.addresses.iter().map(|one| one.address) {
+            let first = *users.entry(address).or_insert(user);
+            prop_assert_eq!(first, user, "{} is in use twice", address);
+            let is_kept = matches!(rows.get(&Key::Cooling(address)), Some(Row::Cooling(row)) if row.until.is_none());
+            prop_assert!(is_kept || rows.contains_key(&Key::Grant(address)), "{address} is on {id}, and free");
+        }
+    }
+    for (key, row) in rows {
+        let (Key::Cooling(address), Row::Cooling(row)) = (key, row) else { continue };
+        let is_in_use = users.contains_key(address) || rows.contains_key(&Key::Lost(*address));
+        prop_assert!(row.until.is_some() || is_in_use, "{address} is kept for nobody");
     }
     Ok(())
 }

@@ -1,12 +1,16 @@
 //! Random histories. The ledger and the naive model give the same answers, changes and rows, and the invariants hold. A
 //! ledger that is made again from its log or its rows is the same ledger, and a preview tells what happens.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::command::ReleaseGrant;
+use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Cause, Change, Command, Entry, Event, Ledger, Outcome, Rejection, Revision};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::TestCaseError;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::{TestCaseError, TestRunner};
 
 use crate::invariants;
 use crate::machine::Machine;
@@ -194,6 +198,7 @@ fn alike(command: &Command) -> Vec<Command> {
         Action::PutNode(put) => put.ready = !put.ready,
         Action::Grant(grant) => grant.pools.truncate(1),
         Action::ReleaseGrant(release) => release.revision = None,
+        Action::Attach(attach) => attach.id.interface = "other".into(),
         _ => other.source = holdfast_statemachine::Source::Api,
     }
     vec![command.clone(), other]
@@ -219,8 +224,53 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::RaiseRules(_)
             | Action::Fence(_)
             | Action::LosePod(_)
+            | Action::PutAgent(_)
+            | Action::Attach(_)
+            | Action::Detach(_)
             | Action::Adopt(Adopt::Begin { .. } | Adopt::End)
     )
+}
+
+/// The refusals that a history meets, and what it reaches of lost Pods and attachments.
+fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
+    let mut ledger = Ledger::empty();
+    let mut cases = BTreeSet::new();
+    for entry in entries(steps) {
+        let (outcomes, changes) = Machine::apply(&mut ledger, &entry);
+        cases.extend(outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).map(Rejection::code));
+        cases.extend(changes.iter().filter_map(|change| match change.event {
+            Event::PodLost { .. } => Some("lost"),
+            Event::Detached { .. } if change.cause == Cause::Deadline => Some("abandoned"),
+            _ => None,
+        }));
+        let tables = ledger.tables();
+        for (id, row) in tables.attachments() {
+            cases.insert(match tables.grants().get(&row.addresses[0].address).map(|grant| &grant.holder) {
+                Some(Holder::Ordinal { .. }) => "reserved",
+                Some(_) => "granted",
+                None => "kept",
+            });
+            let siblings = tables.attachments_on(&id.node).filter(|(other, of)| *other != id && of.pod == row.pod);
+            cases.extend(siblings.map(|(other, _)| if other.interface == id.interface { "anew" } else { "second" }));
+        }
+    }
+    cases
+}
+
+/// Ledger and model would also agree on histories in which every Attach is refused.
+#[test]
+fn histories_reach_lost_pods_and_attachments() {
+    let (strategy, mut runner) = (history(1), TestRunner::deterministic());
+    let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
+    for _ in 0..256 {
+        for case in reached(&strategy.new_tree(&mut runner).expect("a history").current()) {
+            *counts.entry(case).or_default() += 1;
+        }
+    }
+    let states = ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second"];
+    for case in states.into_iter().chain(["InUse", "Detached", "OtherPod", "Unreserved", "NoAgent"]) {
+        assert!(counts.get(case).is_some_and(|count| *count >= 3), "too few histories reach {case}: {counts:?}");
+    }
 }
 
 proptest! {

@@ -18,10 +18,12 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 
+mod attachments;
 mod loss;
 mod stories;
 mod tenants;
 
+use attachments::{of_agent, sandboxes};
 use loss::{lose_pod, loss};
 use stories::{adoption, outage, rotation, succession};
 use tenants::{labels, release_retained, tenants};
@@ -88,9 +90,11 @@ pub fn history(batch: usize) -> BoxedStrategy<Vec<Step>> {
         ];
         option::weighted(0.4, (story, any::<prop::sample::Index>()))
     };
-    (prelude(), vec(step, 1..40), story(), story())
-        .prop_map(|(mut all, mut steps, one, other)| {
-            for (story, at) in one.into_iter().chain(other) {
+    // This story is drawn beside the others, so that it makes none of them rarer.
+    let attached = option::weighted(0.35, (sandboxes(batch), any::<prop::sample::Index>()));
+    (prelude(), vec(step, 1..40), attached, story(), story())
+        .prop_map(|(mut all, mut steps, attached, one, other)| {
+            for (story, at) in attached.into_iter().chain(one).chain(other) {
                 let at = at.index(steps.len());
                 steps.splice(at..at, story);
             }
@@ -178,6 +182,7 @@ fn action() -> BoxedStrategy<Action> {
         2 => Just(Action::Adopt(Adopt::End)),
         1 => (0..4_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
         4 => lose_pod(),
+        4 => of_agent(),
         1 => node().prop_map(|node| Action::Fence(Fence { node })),
     ]
     .boxed()

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
+use holdfast_statemachine::attachment::{Attach, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels, Owner, OwnerRef, PodOwner,
     PutEgress, PutNode, PutPool, PutSettings, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec,
     Retention, Selector, StatefulSetId, Subnet, Tenants, Undrain,
 };
+use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::store::{Opened, Options};
 use holdfast_statemachine::{Action, Command, Entry, Name, PoolId, PoolKind, Source, Store};
 use proptest::prelude::*;
@@ -129,6 +131,38 @@ pub fn bind(n: u8, ordinal: u32, uid: &str) -> Action {
     })
 }
 
+pub fn put_agent() -> Action {
+    Action::PutAgent(PutAgent { node: name("node-0"), machine: name("machine"), boot: name("boot") })
+}
+
+fn attachment(container: u8) -> AttachmentId {
+    AttachmentId { node: name("node-0"), container: text("container-", container), interface: name("eth0") }
+}
+
+/// A sandbox of the Pod `default/web`.
+pub fn attach(container: u8) -> Action {
+    Action::Attach(Attach {
+        id: attachment(container),
+        boot: name("boot"),
+        pod: PodRef {
+            namespace: name("default"),
+            name: name("web"),
+            uid: name("web"),
+            container_id: None,
+            interface: None,
+        },
+        network: name("lan"),
+        sandbox: name(""),
+        pools: vec![text("pool-", 0)],
+        addresses: Vec::new(),
+        namespace_labels: Labels::new(),
+    })
+}
+
+pub fn detach(container: u8) -> Action {
+    Action::Detach(Detach { id: attachment(container), boot: name("boot") })
+}
+
 pub fn entry(index: u64, actions: Vec<Action>) -> Entry {
     let commands =
         actions.into_iter().map(|action| Command { source: Source::Api, only_in_term: None, action }).collect();
@@ -165,6 +199,9 @@ pub fn any_action() -> impl Strategy<Value = Action> {
         2 => (0..8u8).prop_map(|n| Action::DeleteEgress(DeleteEgress { name: text("egress-", n), uid: name("egress") })),
         1 => (0..3u8).prop_map(|n| Action::Drain(Drain { node: text("node-", n), force: true })),
         1 => (0..3u8).prop_map(|n| Action::Undrain(Undrain { node: text("node-", n) })),
+        1 => Just(put_agent()),
+        2 => (0..8u8).prop_map(attach),
+        1 => (0..8u8).prop_map(detach),
     ]
 }
 

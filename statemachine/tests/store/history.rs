@@ -6,7 +6,10 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::store::{Interval, Subject};
 use holdfast_statemachine::{Action, PoolKind, Store, StoreError};
 
-use crate::fixture::{address, bind, entry, grant, open, position, put_egress, put_node, put_pool, release, reserve};
+use crate::fixture::{
+    address, attach, bind, detach, entry, grant, open, position, put_agent, put_egress, put_node, put_pool, release,
+    reserve,
+};
 
 fn apply(store: &Store, index: u64, actions: Vec<Action>) {
     store.apply(&entry(index, actions), &position(index)).unwrap();
@@ -22,6 +25,7 @@ fn brief(interval: &Interval) -> (String, Option<u64>, Option<u64>) {
         Subject::Held { address, holder, .. } => format!("{address} held by {holder}"),
         Subject::Carried { address, egress, node } => format!("{address} of {egress} on {node}"),
         Subject::Bound { ordinal, pod, .. } => format!("{ordinal} bound to {}", pod.uid),
+        Subject::Attached { address, id, .. } => format!("{address} in {}", id.container),
     };
     (who, interval.from.as_ref().map(|edge| edge.index), interval.to.as_ref().map(|edge| edge.index))
 }
@@ -87,6 +91,36 @@ fn what_an_ordinal_held_and_which_pods_it_had() {
     assert_eq!(intervals.iter().map(brief).collect::<Vec<_>>(), expected);
     let pod = store.history_of_owner("pod/default/set-0-1", None, 100).unwrap();
     assert_eq!(pod.iter().map(brief).collect::<Vec<_>>(), expected[..2]);
+}
+
+#[test]
+fn which_sandboxes_had_an_address() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    apply(&store, 1, vec![put_pool(PoolKind::IpPool, 0), put_node(0, true), put_agent()]);
+    apply(&store, 2, vec![attach(0)]);
+    apply(&store, 3, vec![attach(1)]);
+    apply(&store, 4, vec![detach(0), detach(7)]);
+    drop(store);
+    let store = open(dir.path());
+    let all_find = |expected: &[(String, Option<u64>, Option<u64>)]| {
+        for found in [
+            store.history_of_address(address(2), None, 100).unwrap(),
+            store.history_of_owner("pod/default/web", None, 100).unwrap(),
+            store.history_of_owner("node/node-0", None, 100).unwrap(),
+        ] {
+            let attached = found.iter().filter(|interval| matches!(interval.subject, Subject::Attached { .. }));
+            assert_eq!(attached.map(brief).collect::<Vec<_>>(), expected);
+        }
+    };
+    let both = [of("10.0.0.2 in container-1", Some(3), None), of("10.0.0.2 in container-0", Some(2), Some(4))];
+    all_find(&both);
+
+    // The one that lasts is known from its row when the history has dropped its change.
+    let mut late = entry(5, vec![settings(None, Some(60_000))]);
+    late.proposed_at += 10_000_000;
+    store.apply(&late, b"").unwrap();
+    all_find(&both[..1]);
 }
 
 /// More than one run of the index, pages, reopening, and then the bounds.

@@ -79,6 +79,7 @@ fn a_node_that_is_off_is_fenced() {
     assert_eq!(dev.holdfast(&["node", "fence", "worker-3"]).expect(0).out.trim(), "Node worker-3 fenced");
     assert_eq!(dev.holdfast(&["node", "fence", "worker-3"]).expect(0).out.trim(), "Node worker-3 unchanged");
     assert!(dev.holdfast(&["node", "get", "worker-3"]).expect(0).out.contains("NotReady,Fenced"));
+    assert!(dev.holdfast(&["node", "attachments", "worker-3"]).expect(0).err.contains("none found"));
     let refused = dev.holdfast(&["node", "fence", "gateway-1"]).expect(1).err;
     assert!(refused.contains("Node gateway-1 is Ready"), "{refused}");
 }

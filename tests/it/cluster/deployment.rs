@@ -1,86 +1,20 @@
-//! What an operator applies brings up three replicas. They survive what happens to Pods, Nodes and volumes.
+//! What an operator applies brings up three replicas, and Pods with addresses. They survive what happens to Pods, Nodes
+//! and volumes.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use holdfast_api::Client;
 use holdfast_api::v1::{StatusRequest, StatusResponse};
-use holdfast_api::{Access, Client};
-use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
-use tempfile::TempDir;
 
 use super::load::Load;
-use super::{Cluster, NODES};
+use super::nodes::{Cluster, NODES};
+use super::replicas::{ROOT, Replicas};
+use super::workloads::is_reachable;
 use crate::faults::group::eventually;
 use crate::faults::serial;
-use crate::fixtures::{Process, Ran};
-use crate::security::credentials;
-
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-
-/// The three replicas that `deploy` brings up.
-struct Replicas {
-    cluster: Cluster,
-    /// The certificates of the user `admin`, as files.
-    certificates: TempDir,
-    access: Access,
-}
+use crate::fixtures::Process;
 
 impl Replicas {
-    /// Applies what an operator applies, and waits until all replicas are ready.
-    async fn deploy(cluster: Cluster) -> Replicas {
-        for base in ["deploy/crds", "deploy"] {
-            cluster.kubectl(&["apply", "--server-side", "-k", &format!("{ROOT}/{base}")]).expect(0);
-        }
-        cluster
-            .kubectl(&["--namespace=holdfast", "rollout", "status", "statefulset/holdfast", "--timeout=300s"])
-            .expect(0);
-        let certificates = tempfile::tempdir().expect("a temporary directory");
-        let secrets = Api::<Secret>::namespaced(cluster.client().await, "holdfast");
-        for (name, content) in secrets.get("holdfast-admin").await.expect("it is made").data.into_iter().flatten() {
-            std::fs::write(certificates.path().join(name), content.0).expect("writes");
-        }
-        let access = Access { credentials: Some(credentials(certificates.path(), true)), ..Access::default() };
-        Replicas { cluster, certificates, access }
-    }
-
-    /// Runs kubectl in the replicas' Namespace.
-    #[track_caller]
-    fn kubectl(&self, args: &[&str]) -> Ran {
-        self.cluster.kubectl(&[&["--namespace=holdfast"], args].concat())
-    }
-
-    /// Waits until the Pods of the newest template are ready.
-    #[track_caller]
-    fn rolled_out(&self) {
-        self.kubectl(&["rollout", "status", "statefulset/holdfast", "--timeout=300s"]).expect(0);
-    }
-
-    /// The Node that a replica's Pod runs on.
-    #[track_caller]
-    fn node_of(&self, replica: &str) -> usize {
-        let name = self.kubectl(&["get", "pod", replica, "--output=jsonpath={.spec.nodeName}"]).expect(0).out;
-        name.trim_start_matches("node").parse().expect("a Node's number")
-    }
-
-    /// The variables by which client verbs find the replicas and are the administrator's.
-    fn client_variables(&self) -> [(&'static str, String); 4] {
-        let file = |name: &str| self.certificates.path().join(name).display().to_string();
-        [
-            ("HOLDFAST_ENDPOINTS", (0..3).map(endpoint).collect::<Vec<_>>().join(",")),
-            ("HOLDFAST_CERTIFICATE_AUTHORITY", file("ca.crt")),
-            ("HOLDFAST_CLIENT_CERTIFICATE", file("tls.crt")),
-            ("HOLDFAST_CLIENT_KEY", file("tls.key")),
-        ]
-    }
-
-    /// A client of these replicas.
-    fn client(&self, ordinals: impl IntoIterator<Item = usize>) -> Client {
-        Client::with_access(ordinals.into_iter().map(endpoint), &self.access)
-            .expect("endpoints")
-            .with_timeout(Duration::from_secs(30))
-    }
-
     /// The status of each replica, once all three are in one group with a leader.
     async fn status(&self) -> Vec<StatusResponse> {
         eventually("all three replicas are in one group", async || {
@@ -100,10 +34,6 @@ impl Replicas {
     }
 }
 
-fn endpoint(ordinal: usize) -> String {
-    format!("holdfast-{ordinal}.holdfast-peers.holdfast.svc:7601")
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_as_pods() {
     let _alone = serial().await;
@@ -117,6 +47,8 @@ async fn replicas_as_pods() {
     a_power_cut_stops_one_replica_alone(&mut replicas).await;
     a_deleted_pod_comes_back_as_the_same_member(&replicas).await;
     a_replica_without_its_volume_waits_to_be_replaced(&replicas).await;
+    pods_have_kept_their_addresses(&replicas).await;
+    agents_take_away_what_they_installed(&replicas.cluster).await;
     helm_installs_a_group_in_the_place_of_this_one(&replicas);
 }
 
@@ -231,10 +163,38 @@ async fn a_replica_without_its_volume_waits_to_be_replaced(replicas: &Replicas) 
     assert_ne!(after[0].id, before[0].id, "an id whose data is lost is never used again");
 }
 
+async fn pods_have_kept_their_addresses(replicas: &Replicas) {
+    for ordinal in 0..3 {
+        let address = format!("10.88.100.{}", 10 + ordinal);
+        eventually("the Pod answers", async || is_reachable(&address).then_some(())).await;
+        let shown = async || (replicas.cluster.running(&format!("db-{ordinal}")).await == [&*address]).then_some(());
+        eventually("the Pod shows its address", shown).await;
+    }
+}
+
+/// Moves to host-local. The Pod `db-0` outlives the network that gave it its address.
+async fn agents_take_away_what_they_installed(cluster: &Cluster) {
+    let have =
+        |file: &str| NODES.iter().filter(|node| cluster.on(**node, &format!("test -e {file}")).code == 0).count();
+    cluster.kube("delete statefulset/shop --cascade=foreground");
+    cluster.kube("scale statefulset/db --replicas=1");
+    for node in NODES {
+        cluster.on(node, "cp /run/networks/host-local/* /etc/cni/net.d").expect(0);
+    }
+    cluster.kube("--namespace=holdfast set env daemonset/holdfast-agent HOLDFAST_UNINSTALL=true");
+    cluster.kube("--namespace=holdfast delete pods --selector=app.kubernetes.io/name=holdfast-agent");
+    let left = || (have("/etc/cni/net.d/10-pods.holdfast.conflist"), have("/opt/cni/bin/holdfast-ipam"));
+    eventually("only the Node with a Pod has the plugin", async || (left() == (0, 1)).then_some(())).await;
+    cluster.kube("delete statefulset/db --cascade=foreground");
+    eventually("no Node has it", async || (left() == (0, 0)).then_some(())).await;
+}
+
 fn helm_installs_a_group_in_the_place_of_this_one(replicas: &Replicas) {
     let cluster = &replicas.cluster;
     // The Job has removed itself.
-    cluster.kubectl(&["delete", "--ignore-not-found", "--timeout=300s", "-k", &format!("{ROOT}/deploy")]).expect(0);
+    cluster
+        .kubectl(&["delete", "--ignore-not-found", "--timeout=300s", "-k", &format!("{ROOT}/deploy/agent")])
+        .expect(0);
     cluster.kubectl(&["get", "ippool/pods", "egress/shop"]).expect(0);
     for number in NODES {
         cluster.add_volume(number);

@@ -1,7 +1,9 @@
 //! Holdfast in a real cluster of three Nodes. Each has a kubelet, containerd and a disk of its own.
 
 mod deployment;
+mod driver;
 mod load;
 mod nodes;
-
-pub use nodes::{Cluster, NODES};
+mod pods;
+mod replicas;
+mod workloads;

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
 
-use crate::fixtures::{Ran, run};
+use crate::fixtures::{Ran, binary, run};
 use crate::kubernetes::control_plane::{ControlPlane, Setup, kubeconfig_of, new_directory};
 use crate::kubernetes::programs::{Programs, SWITCH, helm};
 use crate::kubernetes::server::Server;
@@ -31,8 +31,10 @@ pub struct Cluster {
     control_plane: ControlPlane,
     /// `None` for a Node without power.
     nodes: [Option<Child>; 3],
-    node_programs: PathBuf,
-    directory: PathBuf,
+    /// All that a Node runs.
+    pub node_programs: PathBuf,
+    /// The logs and the kubeconfigs. Nodes see it as `/run/cluster`.
+    pub directory: PathBuf,
     _scheduler: Server,
     _dns: Server,
 }
@@ -46,10 +48,22 @@ impl Deref for Cluster {
 }
 
 impl Cluster {
-    /// Starts the cluster for the test of this name, and waits until all Nodes are ready. `None` in the test's first
-    /// process, which runs the test again on the cluster's LAN, or if there can be no cluster.
+    /// Starts the cluster for the test of this name. Its Nodes have no network for Pods, so they are not Ready. `None` in
+    /// the test's first process, which runs the test again on the cluster's LAN, or if there can be no cluster.
     #[track_caller]
     pub fn start(test: &str) -> Option<Cluster> {
+        Cluster::without_nodes(test).map(Cluster::with_nodes)
+    }
+
+    /// The same, with only the control plane on the LAN.
+    #[track_caller]
+    pub fn without_nodes(test: &str) -> Option<Cluster> {
+        Cluster::for_run(test, &["--exact", test, "--nocapture", "--include-ignored"], " 1 passed")
+    }
+
+    /// The same for any program. It is run again with these arguments, and prints `success` at its end.
+    #[track_caller]
+    pub fn for_run(test: &str, args: &[&str], success: &str) -> Option<Cluster> {
         if let Some(directory) = std::env::var_os(DIRECTORY) {
             return Some(Cluster::start_here(PathBuf::from(directory)));
         }
@@ -59,11 +73,12 @@ impl Cluster {
             eprintln!("not tested: {why}");
             return None;
         }
-        let directory = new_directory().join("cluster");
+        plugins();
+        let directory = new_directory().join(test.replace("::", "-"));
         std::fs::create_dir_all(&directory).expect("a directory for the cluster");
         let mut again = Command::new(Path::new(SCRIPTS).join("namespaces"));
         again.arg(format!("holdfast-{}", std::process::id())).arg(std::env::current_exe().expect("this test"));
-        again.args(["--exact", test, "--nocapture", "--include-ignored"]).env(DIRECTORY, &directory);
+        again.args(args).env(DIRECTORY, &directory);
         // In a process group of its own it does not hear of Ctrl-C. It ends with its input, and then removes what it
         // made.
         let again = again.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
@@ -72,7 +87,7 @@ impl Cluster {
         let mut passed = false;
         for line in BufReader::new(again.stdout.take().expect("is piped")).lines().map_while(Result::ok) {
             println!("{line}");
-            passed |= line.contains(" 1 passed");
+            passed |= line.contains(success);
         }
         again.wait().expect("it can be waited for");
         // The logs are kept.
@@ -94,7 +109,7 @@ impl Cluster {
             directory: directory.clone(),
             addresses: ["127.0.0.1:2379", "127.0.0.1:2380", "10.88.0.1:6443"].map(str::to_owned),
             users: &users,
-            manager: &[&authority],
+            manager: &[&authority, "--node-monitor-grace-period=25s"],
         };
         let control_plane = ControlPlane::start(programs, setup).expect("a control plane");
         let server = |name: &str, args: &[&str]| {
@@ -103,27 +118,31 @@ impl Cluster {
         };
         let scheduler = kubeconfig_of(&directory, SCHEDULER);
         let scheduler = format!("--kubeconfig={}", scheduler.display());
-        let mut cluster = Cluster {
+        Cluster {
             _scheduler: server("kube-scheduler", &[&scheduler, "--leader-elect=false", "--secure-port=0"]),
             _dns: server("coredns", &["-conf", &format!("{SCRIPTS}/Corefile")]),
             control_plane,
             nodes: [None, None, None],
             node_programs,
             directory,
-        };
-        cluster.image("localhost/pause:1", "pause.tar", "/bin/sleep", &["infinity"]);
-        cluster.image_of_holdfast();
-        cluster.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
+        }
+    }
+
+    /// Starts the Nodes.
+    pub fn with_nodes(mut self) -> Cluster {
+        self.image("localhost/pause:1", "pause.tar", "/bin/sleep", &["infinity"]);
+        // The README's example runs `sleep` of this image.
+        self.image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
+        self.image_of_holdfast();
+        self.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
         for number in NODES {
-            cluster.power_on(number);
-            cluster.add_volume(number);
+            self.power_on(number);
+            self.add_volume(number);
         }
         for number in NODES {
-            let node = format!("node/node{number}");
-            cluster.kubectl(&["wait", "--for=create", "--timeout=120s", &node]).expect(0);
-            cluster.kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", &node]).expect(0);
+            self.kubectl(&["wait", "--for=create", "--timeout=120s", &format!("node/node{number}")]).expect(0);
         }
-        cluster
+        self
     }
 
     /// Starts a Node that has no power.
@@ -145,6 +164,15 @@ impl Cluster {
         let mut node = self.nodes[number - 1].take().expect("it has power");
         node.kill().expect("it can be killed");
         node.wait().expect("it can be waited for");
+    }
+
+    /// Runs a script as root on a Node.
+    #[track_caller]
+    pub fn on(&self, number: usize, script: &str) -> Ran {
+        let process = self.nodes[number - 1].as_ref().expect("it has power").id();
+        let mut enter = Command::new("nsenter");
+        enter.args([format!("--target={process}"), format!("--pid=/proc/{process}/ns/pid_for_children")]);
+        run(enter.args(["--mount", "--net", "bash", "-ec", &format!("PATH=/run/programs:$PATH; {script}")]))
     }
 
     /// Adds an empty volume on a Node's disk.
@@ -189,10 +217,11 @@ impl Cluster {
 
     /// Builds the image as an operator does. Without buildah, it packs the same files by itself.
     fn image_of_holdfast(&self) {
-        let binary = env!("CARGO_BIN_EXE_holdfast");
+        let binary = &binary().display().to_string();
         if Command::new("buildah").arg("--version").output().is_err() {
             println!("deploy/Containerfile is not tested: there is no buildah");
-            return self.image("holdfast:0.1.0", "holdfast.tar", binary, &[]);
+            let [ipam, announce] = ["ipam", "announce"].map(|name| format!("{}/holdfast-{name}", plugins().display()));
+            return self.image("holdfast:0.1.0", "holdfast.tar", &format!("{binary}:{ipam}:{announce}"), &[]);
         }
         let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/image"));
         run(build.arg(binary).arg(self.directory.join("images/holdfast.tar"))).expect(0);
@@ -204,6 +233,11 @@ impl Cluster {
         let mut image = Command::new(Path::new(SCRIPTS).join("image"));
         run(image.arg(name).arg(images.join(file)).arg(program).args(args)).expect(0);
     }
+}
+
+/// The directory with Holdfast's CNI plugins, which are built if need be.
+pub fn plugins() -> PathBuf {
+    run(&mut Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/node/plugins"))).expect(0).out.trim().into()
 }
 
 /// Says why there can be no cluster here.

@@ -1,8 +1,5 @@
 //! Sets the clocks of real replicas years ahead and back.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
 use holdfast_api::Client;
 use holdfast_api::v1::command::Action;
 use holdfast_api::v1::{
@@ -12,32 +9,7 @@ use holdfast_api::v1::{
 use super::ask::{grant, named, only, propose, put_pool, release};
 use super::group::{Group, eventually};
 use super::serial;
-
-/// The path of libfaketime, which replaces the system's clock. It is the system's own copy, or one from Debian's
-/// package. `None` if there is neither.
-fn faketime() -> Option<PathBuf> {
-    let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join("libfaketime");
-    let name = "faketime/libfaketimeMT.so.1";
-    let places = || {
-        let lib = [PathBuf::from("/usr/lib"), packages.join("usr/lib")];
-        lib.into_iter()
-            .filter_map(|lib| std::fs::read_dir(lib).ok())
-            .flatten()
-            .flatten()
-            .map(|dir| dir.path().join(name))
-    };
-    if let Some(found) = places().find(|path| path.exists()) {
-        return Some(found);
-    }
-    std::fs::create_dir_all(&packages).expect("creates");
-    let run = |program: &str, arguments: &[&str]| {
-        let output = Command::new(program).args(arguments).current_dir(&packages).output();
-        output.is_ok_and(|output| output.status.success())
-    };
-    let there = run("apt-get", &["download", "libfaketime"])
-        && run("sh", &["-c", "exec dpkg-deb --extract libfaketime_*.deb ."]);
-    if there { places().find(|path| path.exists()) } else { None }
-}
+use crate::fixtures::Clock;
 
 /// Declares a pool whose freed addresses cool down for this long.
 fn cooling_pool(name: &str, cidr: &str, cool_down: &str) -> Action {
@@ -97,29 +69,12 @@ async fn time_goes_on(client: &Client, round: &str) {
 #[tokio::test]
 async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
     let _alone = serial().await;
-    let Some(library) = faketime() else {
-        println!("skipped: there is no libfaketime, and no package of it to be had");
-        return;
-    };
-    let clocks = tempfile::tempdir().expect("a temporary directory");
-    let clock = |number: usize| clocks.path().join(format!("r{number}"));
-    let set = |number: usize, offset: &str| {
-        // Replace the file by renaming, because replicas may read it at any moment.
-        let new = clocks.path().join("new");
-        std::fs::write(&new, format!("{offset}\n"))
-            .and_then(|()| std::fs::rename(&new, clock(number)))
-            .expect("writes");
-    };
+    let Some(clocks) = (0..3).map(|_| Clock::new()).collect::<Option<Vec<_>>>() else { return };
+    let set = |number: usize, offset: &str| clocks[number].set(offset);
     let mut group = Group::new(3, &[]);
-    for number in 0..3 {
-        set(number, "+0");
-        let variables = [
-            ("LD_PRELOAD", library.display().to_string()),
-            ("FAKETIME_TIMESTAMP_FILE", clock(number).display().to_string()),
-            ("FAKETIME_NO_CACHE", "1".to_owned()),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-        ];
-        group.replicas[number].environment = variables.map(|(name, value)| (name.to_owned(), value)).to_vec();
+    for (number, clock) in clocks.iter().enumerate() {
+        group.replicas[number].environment =
+            clock.environment().map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         group.start(number);
     }
     let mut leader = group.leader().await;

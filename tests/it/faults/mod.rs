@@ -31,12 +31,12 @@ pub(crate) async fn serial() -> tokio::sync::MutexGuard<'static, ()> {
 }
 
 /// Whether the tests are to fill a night.
-fn long() -> bool {
+pub(crate) fn long() -> bool {
     std::env::var_os("HOLDFAST_FAULTS_LONG").is_some_and(|value| !value.is_empty() && value != "0")
 }
 
 /// The seed of a test's random choices. It is printed, so that they can be repeated.
-fn seed() -> u64 {
+pub(crate) fn seed() -> u64 {
     let seed = match std::env::var("HOLDFAST_FAULTS_SEED") {
         Ok(seed) => seed.parse().expect("HOLDFAST_FAULTS_SEED is a number"),
         Err(_) => rand::random(),

@@ -293,3 +293,31 @@ fn whoever_deletes_the_base_keeps_pools_and_egresses() {
     let objects = control_plane.kubectl(&["kustomize", base]).expect(0).out;
     assert!(objects.contains("kind: StatefulSet") && !objects.contains("kind: CustomResourceDefinition"), "{objects}");
 }
+
+#[test]
+fn the_pods_of_the_base_with_agents_need_no_network_of_pods_and_set_only_options_that_exist() {
+    let Some(control_plane) = control_plane() else { return };
+    let base = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/agent");
+    let manifest = control_plane.kubectl(&["kustomize", base]).expect(0).out;
+    let objects: Vec<Value> = serde_saphyr::from_multiple(&manifest).expect("is YAML");
+    let pod = |kind: &str| {
+        let object = objects.iter().find(|object| object["kind"] == kind).expect("is there");
+        object.pointer("/spec/jobTemplate").unwrap_or(object)["spec"]["template"]["spec"].clone()
+    };
+    for spec in ["StatefulSet", "Job", "CronJob", "DaemonSet"].map(pod) {
+        assert_eq!(spec["hostNetwork"], true, "{spec}");
+        assert_eq!(spec["tolerations"][0]["operator"], "Exists", "{spec}");
+    }
+    let agent = pod("DaemonSet");
+    assert!(!agent["volumes"].to_string().contains("secret"), "every kubelet could read it");
+    let help = |verb: &str| run(command().args([verb, "--help"])).expect(0).out;
+    let options = help("agent");
+    for variable in agent["containers"][0]["env"].as_array().expect("a list") {
+        let name = variable["name"].as_str().expect("text");
+        assert!(name == "POD_NAMESPACE" || options.contains(name), "{name} is no option of the agent");
+    }
+    // The kubelet sets variables that begin like this for the Service `holdfast`.
+    for link in ["HOLDFAST_PORT", "HOLDFAST_SERVICE_HOST", "HOLDFAST_SERVICE_PORT"] {
+        assert!(!options.contains(link) && !help("serve").contains(link), "{link}");
+    }
+}

@@ -12,7 +12,7 @@ use super::{control_plane, whole_control_plane};
 use crate::fixtures::run;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const MODES: [&str; 2] = ["deploy", "deploy/antrea"];
+const MODES: [&str; 3] = ["deploy", "deploy/antrea", "deploy/agent"];
 const OPTIONS: [&str; 4] = ["cert-manager", "prometheus", "five-replicas", "development"];
 
 /// The definitions that some options need.
@@ -22,9 +22,11 @@ const DEFINITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/kuberne
 fn kustomization(mode: &str, option: &str, namespace: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     std::os::unix::fs::symlink(ROOT, directory.path().join("holdfast")).expect("a link");
+    let has_own = mode == "deploy/agent" && ["five-replicas", "development"].contains(&option);
+    let prefix = if has_own { "agent-" } else { "" };
     let text = json!({
         "resources": [format!("holdfast/{mode}")],
-        "components": [format!("holdfast/deploy/options/{option}")],
+        "components": [format!("holdfast/deploy/options/{prefix}{option}")],
         "namespace": namespace,
     });
     std::fs::write(directory.path().join("kustomization.yaml"), text.to_string()).expect("writes");
@@ -66,19 +68,21 @@ fn objects(manifest: &str) -> BTreeMap<(String, String), Value> {
     keyed.filter(|((kind, _), _)| kind != "Namespace").collect()
 }
 
+fn by_helm(namespace: &str, values: &[&str]) -> BTreeMap<(String, String), Value> {
+    let mut helm = helm().expect("it is built");
+    helm.args(["template", "holdfast", &format!("{ROOT}/deploy/chart"), "--namespace", namespace]);
+    // Otherwise it is that of an old cluster.
+    helm.args(["--kube-version", "1.36.0"]);
+    objects(&run(helm.args(values)).expect(0).out)
+}
+
 #[test]
 fn the_chart_makes_the_same_objects() {
     let Some(control_plane) = control_plane() else { return };
     let by_kustomize =
         |directory: &Path| objects(&control_plane.kubectl(&["kustomize", text(directory)]).expect(0).out);
-    let by_helm = |namespace: &str, values: &[&str]| {
-        let mut helm = helm().expect("it is built");
-        helm.args(["template", "holdfast", &format!("{ROOT}/deploy/chart"), "--namespace", namespace]);
-        // Otherwise it is that of an old cluster.
-        helm.args(["--kube-version", "1.36.0"]);
-        objects(&run(helm.args(values)).expect(0).out)
-    };
-    for (mode, value) in MODES.into_iter().zip(["--set=mode=standalone", "--set=mode=antrea"]) {
+    let settings = ["--set=mode=standalone", "--set=mode=antrea", "--set=agent.enabled=true,hostNetwork=true"];
+    for (mode, value) in MODES.into_iter().zip(settings) {
         assert_eq!(by_helm("holdfast", &[value]), by_kustomize(&Path::new(ROOT).join(mode)), "{mode}");
         for (option, values) in OPTIONS.into_iter().zip([
             &["--set=certManager=true"][..],
@@ -90,4 +94,24 @@ fn the_chart_makes_the_same_objects() {
             assert_eq!(by_helm("holdfast", &[values, &[value]].concat()), by_kustomize(own.path()), "{mode} {option}");
         }
     }
+}
+
+#[test]
+fn the_chart_has_agents_for_second_networks_with_their_own_values() {
+    let Some(_control_plane) = control_plane() else { return };
+    let values = [
+        "--set=agent.enabled=true,agent.cniBinDir=/cni,agent.networks.lan=text",
+        "--set=roles.node.users[0]=alice,pod.nodeSelector.disk=fast",
+    ];
+    let made = by_helm("other", &values);
+    let object = |kind: &str, name: &str| made[&(kind.to_owned(), name.to_owned())].clone();
+    assert!(object("StatefulSet", "holdfast")["spec"]["template"]["spec"]["hostNetwork"].is_null());
+    assert_eq!(object("Service", "replica-2")["metadata"]["namespace"], "other");
+    assert_eq!(object("ConfigMap", "holdfast-networks")["data"], json!({"lan": "text"}));
+    let roles = object("ConfigMap", "holdfast-roles").to_string();
+    assert!(roles.contains("alice") && roles.contains("system:serviceaccount:other:holdfast-agent"), "{roles}");
+    let agents = object("DaemonSet", "holdfast-agent");
+    let pod = &agents["spec"]["template"]["spec"];
+    assert!(pod["nodeSelector"]["disk"].is_null(), "every Node needs an agent");
+    assert!(pod["volumes"].as_array().expect("a list").iter().any(|it| it["hostPath"]["path"] == "/cni"), "{pod}");
 }

@@ -71,6 +71,24 @@ async fn refused(api: &Api, patch: &Value) -> String {
     }
 }
 
+/// Tries Pods in the Namespace `limited`, which allows the pool `blue`. Its Pod `web-0` names `pods` already.
+fn pods_name_only_blue(control_plane: &ControlPlane) {
+    let tried = |args: &[&str]| control_plane.kubectl(&[args, &["--dry-run=server", "--namespace=limited"]].concat());
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "1", "controller": true});
+    let forged = format!("--overrides={}", json!({"metadata": {"ownerReferences": [owner]}}));
+    for args in [
+        &["run", "bare", "--image=none", "--annotations"][..],
+        &["run", "web-1", "--image=none", forged.as_str(), "--annotations"],
+        &["annotate", "--overwrite", "pod/web-0"],
+    ] {
+        tried(&[args, &["ipam.antrea.io/ippools=blue"]].concat()).expect(0);
+        let said = tried(&[args, &["ipam.antrea.io/ippools=red"]].concat()).expect(1).err;
+        assert!(said.contains("names red; Namespace limited may name: blue"), "{args:?}: {said}");
+    }
+    tried(&["run", "bare", "--image=none"]).expect(0);
+    tried(&["label", "pod/web-0", "a=b"]).expect(0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_policies_refuse_what_they_say_and_let_the_replicas_work() {
     let Some(fixture) = Fixture::empty().await else { return };
@@ -117,6 +135,8 @@ async fn the_policies_refuse_what_they_say_and_let_the_replicas_work() {
     assert!(said.contains("names pods; Namespace limited may name: blue"), "{said}");
     // What named it before can still be scaled.
     harness.api.patch(Kind::StatefulSet, "limited", "web", &json!({"spec": {"replicas": 1}})).await;
+    harness.api.until(Kind::Pod, "limited", "web-0", "the controller's Pod", |it| it.is_some()).await;
+    pods_name_only_blue(control_plane);
     harness.api.delete(Kind::StatefulSet, "limited", "web").await;
     drop(policies);
     harness.end().await;

@@ -5,6 +5,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
@@ -12,7 +14,7 @@ use tempfile::TempDir;
 
 use super::Kubelet;
 use super::forwarder::Forwarder;
-use super::harness::{Fixture, Kind};
+use super::harness::{Fixture, Kind, PATIENCE, PAUSE};
 use crate::fixtures::{Group, Ran, command, free_addresses, run};
 
 /// Who has which role. The certificates of `holdfast certs` name these groups.
@@ -180,4 +182,42 @@ async fn the_token_of_a_pod_reads_what_its_own_node_carries() {
     token("");
     let refused = holdfast(&["egress", "list", "--node", "node"]).expect(1);
     assert!(refused.err.contains("neither its token nor its certificate names a Node"), "{refused:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_checks_the_token_of_a_node_without_the_api_server() {
+    let Some(mut laptop) = Laptop::start().await else { return };
+    let deadline = Instant::now() + PATIENCE;
+    while !(0..3).all(|replica| laptop.group.data(replica).join("token-keys.json").exists()) {
+        assert!(Instant::now() < deadline, "not every replica has stored the keys");
+        tokio::time::sleep(PAUSE).await;
+    }
+    // Only the replica that starts again reads the kubeconfig of the proxy.
+    laptop.fixture.route_through(|_| Box::pin(async { Some(StatusCode::BAD_GATEWAY.into_response()) })).await;
+    laptop.group.kill(2);
+    laptop.group.start_replica(2);
+    laptop.group.replicas[2].as_mut().expect("it runs").line(|line| line.contains("\"ready\""));
+
+    laptop.fixture.control_plane().kubectl(&["create", "serviceaccount", "reports", "-n=holdfast"]).expect(0);
+    laptop.fixture.at_end(&["delete", "serviceaccount", "reports", "-n=holdfast"]);
+    let [agent, viewer] = ["holdfast", "reports"].map(|account| {
+        let bound = "--bound-object-kind Node --bound-object-name node";
+        let script = format!("kubectl create token {account} -n holdfast --audience holdfast {bound}");
+        laptop.fixture.control_plane().shell(laptop.directory.path(), &script).expect(0).out
+    });
+    let file = |name: &str| laptop.directory.path().join(name);
+    let ask = |token: &str, timeout: &str| {
+        std::fs::write(file("shown"), token.trim()).expect("writes");
+        let mut verb = command();
+        verb.args(["egress", "list", "--node", "node", "--timeout", timeout]);
+        verb.env("HOLDFAST_ENDPOINTS", &laptop.group.endpoints[2]);
+        run(verb.env("HOLDFAST_CERTIFICATE_AUTHORITY", file("ca.crt")).env("HOLDFAST_TOKEN_FILE", file("shown")))
+    };
+    ask(&agent, "60s").expect(0);
+    let (claims, _) = agent.rsplit_once('.').expect("a token");
+    let (_, signature) = viewer.rsplit_once('.').expect("a token");
+    let forged = ask(&format!("{claims}.{signature}"), "60s");
+    assert!(forged.err.contains("has not signed the token"), "{forged:#?}");
+    let higher = ask(&viewer, "2s");
+    assert_ne!(higher.code, 0, "a higher role needs the API server: {higher:#?}");
 }

@@ -98,7 +98,7 @@ pub fn helm() -> Result<Command, String> {
 }
 
 /// Builds a program, or a directory with programs, unless an earlier call has. `go` is given the path for it.
-fn once(built: &Path, go: impl FnOnce(&Path) -> Command) -> Result<PathBuf, String> {
+pub fn once(built: &Path, go: impl FnOnce(&Path) -> Command) -> Result<PathBuf, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", built.display());
     fs::create_dir_all(kept()).map_err(failed)?;
     let lock = File::create(kept().join("lock")).map_err(failed)?;

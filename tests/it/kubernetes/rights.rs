@@ -1,4 +1,4 @@
-//! The rights of the ServiceAccounts in `deploy/rbac.yaml` and `deploy/antrea/rbac.yaml`: all of them are used, and no
+//! The rights of the ServiceAccounts in `deploy/standalone` and `deploy/antrea`: all of them are used, and no
 //! others are needed.
 
 use std::collections::BTreeSet;
@@ -238,7 +238,7 @@ async fn the_rights_used_are_the_rights_granted() {
     fixture.define_antrea_controller().await;
     fixture.configure_antrea(&json!({"AntreaIPAM": false, "Egress": false, "ServiceExternalIP": false})).await;
     fixture.start_antrea_controller("antrea-controller").await;
-    uses_what_is_granted(fixture.start_group(&[]), "rbac.yaml").await;
+    uses_what_is_granted(fixture.start_group(&[]), "standalone/rbac.yaml").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

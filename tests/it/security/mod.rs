@@ -4,13 +4,11 @@ mod logs;
 mod roles;
 mod rotation;
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 
-use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use tempfile::TempDir;
 
-use crate::fixtures::{Group, Ran, command, free_addresses, run};
+use crate::fixtures::{Group, Ran, command, credentials, free_addresses, run};
 
 /// Three replicas with certificates, and clients with certificates of their own.
 struct Secured {
@@ -61,11 +59,4 @@ impl Secured {
     fn directory(&self, name: &str) -> PathBuf {
         self.certificates.path().join(name)
     }
-}
-
-/// The certificates in a directory that `holdfast certs` has made.
-pub fn credentials(directory: &Path, with_own: bool) -> Arc<Credentials> {
-    let own = KeyPairFiles { certificate: directory.join("tls.crt"), key: directory.join("tls.key") };
-    let files = CredentialFiles { authorities: directory.join("ca.crt"), own: with_own.then_some(own) };
-    Arc::new(Credentials::read(files).expect("they are right"))
 }

@@ -68,6 +68,7 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
     for path in calls() {
         let expected = match path.as_str() {
             path if path.starts_with("/holdfast.raft.v1.") => vec!["replicas"],
+            path if path.starts_with("/holdfast.v1.Agent/") => vec!["node", "admin"],
             "/holdfast.v1.Cluster/MemberAdd"
             | "/holdfast.v1.Cluster/MemberPromote"
             | "/holdfast.v1.Cluster/MemberRemove"
@@ -76,7 +77,9 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
             | "/holdfast.v1.Cluster/Snapshot"
             | "/holdfast.v1.Cluster/SnapshotSave" => vec!["admin"],
             "/holdfast.v1.Cluster/MemberReplace" => vec!["admin", "replicas"],
-            "/holdfast.v1.Ledger/ListEgresses" | "/holdfast.v1.Ledger/Watch" => {
+            "/holdfast.v1.Ledger/ListEgresses"
+            | "/holdfast.v1.Ledger/ListAttachments"
+            | "/holdfast.v1.Ledger/Watch" => {
                 vec!["node", "viewer", "operator", "admin"]
             }
             "/holdfast.v1.Ledger/Propose" => vec!["operator", "admin"],

@@ -15,12 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
+use crate::attachment::AttachmentId;
 use crate::holder::Holder;
 use crate::kinds::Kind;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::row::{
-    AdoptionRow, Clock, CoolingRow, EgressItemRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow, OrdinalRow,
-    PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
+    AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressItemRow, EgressRest, EgressRow, GrantRow, LostRow,
+    NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
 };
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
 use crate::settings::Settings;
@@ -44,7 +45,9 @@ pub(super) struct Derived {
     pub(super) shares: Shares,
     /// When lost Pods have ended.
     pub(super) lost: LostPods,
-    /// Ends of retentions, of cool-downs and of lost Pods.
+    /// The attachments of each address.
+    pub(super) attached: BTreeMap<IpAddr, BTreeSet<AttachmentId>>,
+    /// What ends by itself, and when.
     pub(super) deadlines: BTreeSet<(Millis, Deadline)>,
     /// Who names which pool.
     pub(super) naming: Naming,
@@ -67,6 +70,8 @@ pub(super) enum Deadline {
     CoolDown(IpAddr),
     /// The last lost Pod that may run with an address.
     LostPods(IpAddr),
+    /// The first attachment of a Node without an agent.
+    Attachments(Name),
 }
 
 /// Who names which pool.
@@ -303,6 +308,24 @@ impl Derive for LostRow {
     }
 }
 
+impl Derive for AgentRow {
+    fn derive(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&AgentRow>, _: Option<&AgentRow>) {
+        derived.look_at_attachments(tables, node);
+    }
+}
+
+impl Derive for AttachmentRow {
+    fn derive(derived: &mut Derived, tables: &Tables, id: &AttachmentId, old: Option<&Self>, new: Option<&Self>) {
+        for had in old.into_iter().flat_map(|row| &row.addresses) {
+            remove_from(&mut derived.attached, &had.address, id);
+        }
+        for has in new.into_iter().flat_map(|row| &row.addresses) {
+            insert_into(&mut derived.attached, &has.address, id.clone());
+        }
+        derived.look_at_attachments(tables, &id.node);
+    }
+}
+
 impl Derive for ReservationRow {
     fn derive(
         derived: &mut Derived,
@@ -448,6 +471,16 @@ impl Derived {
         }
         if let Some((pool, namespace)) = now {
             self.shares.add(&pool, &namespace);
+        }
+    }
+
+    /// R21.18
+    fn look_at_attachments(&mut self, tables: &Tables, node: &Name) {
+        let deadline = (0, Deadline::Attachments(node.clone()));
+        if !tables.agents().contains_key(node) && tables.attachments_on(node).next().is_some() {
+            self.deadlines.insert(deadline);
+        } else {
+            self.deadlines.remove(&deadline);
         }
     }
 

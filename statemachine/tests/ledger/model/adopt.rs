@@ -43,8 +43,14 @@ impl Model {
 
     /// R16.6, R16.5, R17.9; all else goes on: R16.8, R17.10.
     pub(super) fn refuse_in_adoption(&self, action: &Action) -> Result<(), Rejection> {
-        let chooses =
-            matches!(action, Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_));
+        let chooses = matches!(
+            action,
+            Action::Reserve(_)
+                | Action::Grant(_)
+                | Action::PutEgress(_)
+                | Action::ReleaseRetained(_)
+                | Action::Attach(_)
+        );
         if self.adopting() && chooses {
             return Err(Rejection::NotAdopted);
         }
@@ -66,6 +72,9 @@ impl Model {
                 put.policy.is_some_and(|policy| policy != self.settings().policy).then_some("another policy")
             }
             Action::Grant(Grant { owner: Owner::Named { .. }, .. }) => Some("a Grant to a named owner"),
+            Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
+                Some("holdfast-ipam")
+            }
             _ => None,
         };
         match what {

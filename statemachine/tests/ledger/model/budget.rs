@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
 use holdfast_statemachine::row::Pending;
 use holdfast_statemachine::{Cause, Event, Millis, Name, PoolId, Revision, Waiting};
@@ -15,6 +16,7 @@ enum Passed {
     Retention(StatefulSetId, u32),
     CoolDown(IpAddr),
     LostPods(IpAddr),
+    Attachment(AttachmentId),
 }
 
 impl Model {
@@ -23,7 +25,7 @@ impl Model {
         self.spent >= u64::from(self.settings().entry_changes)
     }
 
-    /// R1.8, R1.9, R18.8, R4.6, R19.8
+    /// R1.8, R1.9, R18.8, R4.6, R19.8, R21.18
     pub(super) fn deadlines(&mut self) {
         while !self.is_spent() {
             let retentions = self.ordinals.iter().filter_map(|((id, ordinal), row)| {
@@ -32,7 +34,14 @@ impl Model {
             let cooling = self.cooling.iter().filter_map(|(address, row)| Some((row.until?, *address)));
             let cool_downs = cooling.map(|(until, address)| (until, Passed::CoolDown(address)));
             let lost = self.ends_of_lost_pods().map(|(end, address)| (end, Passed::LostPods(address)));
-            match retentions.chain(cool_downs).chain(lost).filter(|(until, _)| *until <= self.time()).min() {
+            let abandoned = self.first_abandoned().map(|id| (0, Passed::Attachment(id)));
+            match retentions
+                .chain(cool_downs)
+                .chain(lost)
+                .chain(abandoned)
+                .filter(|(until, _)| *until <= self.time())
+                .min()
+            {
                 None => return,
                 Some((_, Passed::Retention(id, ordinal))) => self.end_retention(&id, ordinal),
                 Some((_, Passed::CoolDown(address))) => {
@@ -40,6 +49,7 @@ impl Model {
                     self.emit(Event::Cooled { address });
                 }
                 Some((_, Passed::LostPods(address))) => self.end_lost_pods(address),
+                Some((_, Passed::Attachment(id))) => self.end_attachment(&id),
             }
             self.consequences();
         }
@@ -88,11 +98,12 @@ impl Model {
         trial.go_on()
     }
 
-    /// The next end of a retention, a cool-down or a lost Pod, passed or not.
+    /// The next deadline, passed or not.
     pub fn next_end(&self) -> Option<Millis> {
         let retentions = self.ordinals.values().filter_map(|row| row.retained.map(|retained| retained.until));
         let cool_downs = self.cooling.values().filter_map(|row| row.until);
-        retentions.chain(cool_downs).chain(self.ends_of_lost_pods().map(|(end, _)| end)).min()
+        let abandoned = self.first_abandoned().map(|_| 0);
+        retentions.chain(cool_downs).chain(self.ends_of_lost_pods().map(|(end, _)| end)).chain(abandoned).min()
     }
 
     /// Who waits, in order, with the revision of the first wait and the item of an Egress: R8.1.

@@ -162,7 +162,7 @@ impl Model {
     }
 
     /// R9.1 to R9.4, R4.16, R20.10
-    fn grant_new(&mut self, owner: &Holder, grant: &Grant, pools: &[PoolId]) -> Verdict {
+    pub(super) fn grant_new(&mut self, owner: &Holder, grant: &Grant, pools: &[PoolId]) -> Verdict {
         let asked = &grant.addresses;
         let barred = |model: &Model, pool: &PoolId| match &grant.owner {
             Owner::Named { .. } => None,

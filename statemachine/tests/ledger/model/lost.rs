@@ -11,7 +11,7 @@ use super::outcome::malformed;
 use super::{Model, Verdict};
 
 impl Model {
-    /// R19.1 to R19.5, R19.12
+    /// R19.1 to R19.5, R19.12, R19.13
     pub(super) fn lose_pod(&mut self, command: &LosePod) -> Verdict {
         if command.node.as_ref().is_some_and(|node| node.is_empty()) {
             return Err(malformed("node"));
@@ -26,18 +26,20 @@ impl Model {
         let since = self.time();
         let until = since.saturating_add(self.settings().lost_pod_age);
         let lost = LostPod { pod, node: command.node.clone(), grace: command.grace, since, until };
-        if self.mode() == Mode::Antrea || self.end_of(&lost) <= since {
+        let has_agent = match &command.node {
+            Some(node) => self.agents.contains_key(node),
+            None => self.nodes.keys().all(|node| self.agents.contains_key(node)),
+        };
+        if self.mode() == Mode::Antrea || has_agent || self.end_of(&lost) <= since {
             return Ok(Outcome::default());
         }
-        let addresses: Vec<IpAddr> = if let Some((id, ordinal)) = self.bound_where(|bound| bound.pod.uid == command.uid)
-        {
-            Family::ALL.into_iter().filter_map(|family| self.pod_uses(&id, ordinal, family)).collect()
-        } else {
-            let mut held = self.held_by_pod(&command.namespace, &command.name);
-            let is_own = |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.uid == command.uid);
-            held.retain(|address| is_own(&self.grants[address].holder));
-            held
-        };
+        let mut addresses = self.held_by_pod(&command.namespace, &command.name);
+        let is_own = |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.uid == command.uid);
+        addresses.retain(|address| is_own(&self.grants[address].holder));
+        if let Some((id, ordinal)) = self.bound_where(|bound| bound.pod.uid == command.uid) {
+            addresses.extend(Family::ALL.into_iter().filter_map(|family| self.pod_uses(&id, ordinal, family)));
+        }
+        addresses.sort_unstable();
         for address in addresses {
             let mut pods = self.lost.get(&address).map(|row| row.pods.clone()).unwrap_or_default();
             if pods.iter().any(|other| other.pod.uid == command.uid) {
@@ -78,10 +80,15 @@ impl Model {
         self.lost.iter().map(move |(address, row)| (end(row), *address))
     }
 
-    /// R19.8, R19.10
+    /// R19.8
     pub(super) fn end_lost_pods(&mut self, address: IpAddr) {
         self.lost.remove(&address);
-        let kept = self.cooling.get(&address).filter(|row| row.until.is_none()).cloned();
+        self.pods_ended(address);
+    }
+
+    /// Tells `PodsEnded` of an address without lost Pods: R19.10.
+    pub(super) fn pods_ended(&mut self, address: IpAddr) {
+        let kept = self.cooling.get(&address).filter(|row| row.until.is_none() && !self.is_attached(address)).cloned();
         let mut cooling_until = None;
         if let Some(row) = kept {
             self.cooling.remove(&address);
@@ -95,7 +102,7 @@ impl Model {
         self.emit(Event::PodsEnded { address, cooling_until });
     }
 
-    /// R12.15, R12.16
+    /// R12.15, R12.16, R21.5
     pub(super) fn fence(&mut self, fence: &Fence) -> Verdict {
         let node = &fence.node;
         let Some(row) = self.nodes.get_mut(node) else {
@@ -107,6 +114,7 @@ impl Model {
         if !std::mem::replace(&mut row.fenced, true) {
             self.emit(Event::Fenced { node: node.clone() });
         }
+        self.remove_agent(node);
         Ok(Outcome::default())
     }
 }

@@ -2,9 +2,10 @@
 //! rules that they carry out.
 //!
 //! It is slow on purpose, and pools are small here. It shares with the crate only the types of its rows, the arithmetic
-//! of ranges, and `Selector::matches`.
+//! of ranges, fingerprints, and `Selector::matches`.
 
 mod adopt;
+mod attachment;
 mod budget;
 mod egress;
 mod grant;
@@ -23,6 +24,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::Adopt;
+use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
@@ -60,6 +62,8 @@ pub struct Model {
     adoption: Option<AdoptionRow>,
     pool_works: BTreeMap<PoolId, PoolWork>,
     lost: BTreeMap<IpAddr, LostRow>,
+    agents: BTreeMap<Name, AgentRow>,
+    attachments: BTreeMap<AttachmentId, AttachmentRow>,
     /// The log index of the entry being applied.
     index: u64,
     changes: Vec<Change>,
@@ -114,6 +118,8 @@ impl Machine for Model {
         rows.extend(self.adoption.iter().map(|r| (Key::Adoption(()), Row::Adoption(r.clone()))));
         rows.extend(self.pool_works.iter().map(|(k, r)| (Key::PoolWork(k.clone()), Row::PoolWork(r.clone()))));
         rows.extend(self.lost.iter().map(|(k, r)| (Key::Lost(*k), Row::Lost(r.clone()))));
+        rows.extend(self.agents.iter().map(|(k, r)| (Key::Agent(k.clone()), Row::Agent(r.clone()))));
+        rows.extend(self.attachments.iter().map(|(k, r)| (Key::Attachment(k.clone()), Row::Attachment(r.clone()))));
         rows
     }
 
@@ -155,6 +161,8 @@ impl Model {
                 (Key::Adoption(()), Row::Adoption(row)) => model.adoption = Some(row),
                 (Key::PoolWork(key), Row::PoolWork(row)) => drop(model.pool_works.insert(key, row)),
                 (Key::Lost(key), Row::Lost(row)) => drop(model.lost.insert(key, row)),
+                (Key::Agent(key), Row::Agent(row)) => drop(model.agents.insert(key, row)),
+                (Key::Attachment(key), Row::Attachment(row)) => drop(model.attachments.insert(key, row)),
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
         }
@@ -243,6 +251,10 @@ impl Model {
             Action::RaiseRules(raise) => self.raise_rules(raise),
             Action::Fence(fence) => self.fence(fence),
             Action::LosePod(lose) => self.lose_pod(lose),
+            Action::PutAgent(put) => self.put_agent(put),
+            Action::DeleteAgent(delete) => self.delete_agent(delete),
+            Action::Attach(attach) => self.attach(source, attach),
+            Action::Detach(detach) => self.detach(detach),
         }
     }
 
@@ -312,7 +324,14 @@ impl Model {
                     row.stamp = stamp;
                 }
             }
-            Event::Deleted(_) | Event::Settings | Event::Rules { .. } | Event::PodLost { .. } => {}
+            Event::AgentAccepted { node, .. } => self.agents.get_mut(node).expect("it is recorded").stamp = stamp,
+            Event::Attached { id, .. } => self.attachments.get_mut(id).expect("it is recorded").stamp = stamp,
+            Event::Deleted(_)
+            | Event::Settings
+            | Event::Rules { .. }
+            | Event::PodLost { .. }
+            | Event::AgentRemoved { .. }
+            | Event::Detached { .. } => {}
         }
     }
 

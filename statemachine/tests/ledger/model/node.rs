@@ -13,12 +13,12 @@ use holdfast_statemachine::{Event, Name, Outcome, Rejection, Source};
 use super::outcome::{malformed, not_held, other_source};
 use super::{Model, Verdict};
 
-fn unknown(kind: &str, name: &str) -> Rejection {
+pub(super) fn unknown(kind: &str, name: &str) -> Rejection {
     Rejection::Unknown { kind: kind.into(), name: name.into() }
 }
 
 impl Model {
-    /// R11.2, R11.3, R11.41, R12.17
+    /// R11.2, R11.3, R11.41, R12.17, R21.5
     pub(super) fn put_node(&mut self, source: &Source, put: &PutNode) -> Verdict {
         let old = self.nodes.get(&put.name).cloned();
         if let Some(row) = old.as_ref().filter(|row| row.source != *source) {
@@ -51,10 +51,13 @@ impl Model {
         }
         self.nodes.insert(put.name.clone(), row);
         self.emit(Event::Put(ObjectId::Node(put.name.clone())));
+        if put.kubelet == Kubelet::OutOfService || old.is_some_and(|row| row.uid != put.uid) {
+            self.remove_agent(&put.name);
+        }
         Ok(outcome)
     }
 
-    /// R11.40
+    /// R11.40, R21.5
     pub(super) fn delete_node(&mut self, source: &Source, delete: &DeleteNode) -> Verdict {
         let Some(row) = self.nodes.get(&delete.name) else { return Ok(not_held(None)) };
         if row.source != *source {
@@ -65,6 +68,7 @@ impl Model {
         }
         self.nodes.remove(&delete.name);
         self.emit(Event::Deleted(ObjectId::Node(delete.name.clone())));
+        self.remove_agent(&delete.name);
         Ok(Outcome::default())
     }
 

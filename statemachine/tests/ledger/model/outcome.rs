@@ -73,6 +73,10 @@ pub fn cause(command: &Command) -> Cause {
         Action::RaiseRules(_) => ("RaiseRules", none),
         Action::Fence(fence) => ("Fence", fence.node.clone()),
         Action::LosePod(lose) => ("LosePod", format!("{}/{}", lose.namespace, lose.name).into()),
+        Action::PutAgent(put) => ("PutAgent", put.node.clone()),
+        Action::DeleteAgent(delete) => ("DeleteAgent", delete.node.clone()),
+        Action::Attach(attach) => ("Attach", format!("{}/{}", attach.pod.namespace, attach.pod.name).into()),
+        Action::Detach(detach) => ("Detach", detach.id.node.clone()),
     };
     Cause::Command { name: name.into(), object, source: command.source.to_string().into() }
 }

@@ -70,7 +70,7 @@ impl Model {
         } else {
             self.pools.get(&pool).map(|row| row.wanted.cool_down)
         };
-        let is_kept = self.lost.contains_key(&address);
+        let is_kept = self.lost.contains_key(&address) || self.is_attached(address);
         let cooling_until = cool_down
             .filter(|d| !is_kept && *d > 0 && !matches!(holder, Holder::Observed { .. }))
             .filter(|_| !(retired && matches!(holder, Holder::Egress { .. })))
@@ -189,10 +189,13 @@ impl Model {
             && !self.others_headroom(owner).contains_key(&address)
     }
 
-    /// R4.12 to R4.15, R4.23, R4.25, R3.24, R18.20
+    /// R4.12 to R4.15, R4.23, R4.25, R3.24, R18.20, R21.22
     pub(super) fn search(&self, wanted: &Wanted<'_>, pools: &[PoolId]) -> Option<Vec<(PoolId, IpAddr)>> {
         if wanted.count == 1 && !matches!(wanted.owner, Holder::Ordinal { .. }) {
-            let own = self.closed_for(wanted.owner);
+            let mut own = self.closed_for(wanted.owner);
+            if matches!(wanted.owner, Holder::Pod { .. }) {
+                own.retain(|(address, _)| !self.is_attached(*address));
+            }
             for pool in pools {
                 if let Some((address, _)) = own.iter().find(|(address, _)| self.gives(pool, *address)) {
                     return Some(vec![(pool.clone(), *address)]);

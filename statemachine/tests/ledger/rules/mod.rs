@@ -2,6 +2,7 @@
 
 mod adoption;
 mod antrea;
+mod attachments;
 mod budget;
 mod closed;
 mod exchange;

@@ -21,7 +21,7 @@ pub fn lose_pod() -> BoxedStrategy<Action> {
         .boxed()
 }
 
-fn lost(set: &str, ordinal: u32, generation: u32, node: Option<Name>, grace: Millis) -> Action {
+pub fn lost(set: &str, ordinal: u32, generation: u32, node: Option<Name>, grace: Millis) -> Action {
     let name = format!("{set}-{ordinal}");
     let uid = format!("{name}.{generation}").into();
     Action::LosePod(LosePod { namespace: "n".into(), name: name.into(), uid, node, grace })

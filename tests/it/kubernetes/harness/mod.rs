@@ -26,7 +26,7 @@ pub use objects::*;
 pub use pool_view::{entries, run_of};
 pub use recorder::Recorder;
 
-use crate::fixtures::Group;
+use crate::fixtures::{Clock, Group};
 
 /// How long anything may take. Only a test that fails takes this long.
 pub const PATIENCE: Duration = Duration::from_mins(1);
@@ -56,10 +56,23 @@ impl Harness {
 
     /// Starts three replicas with these options on a fixture.
     pub fn of(fixture: Fixture, options: &[&str]) -> Harness {
-        let kubeconfig = fixture.kubeconfig().to_str().expect("text").to_owned();
-        let options = [&[fixture.mode()], options].concat();
-        let group = Group::start_with(3, &options, &[("KUBECONFIG", &kubeconfig)]);
-        Harness { group, fixture }
+        Harness { group: new_group(&fixture, options, &[]), fixture }
+    }
+
+    /// An empty fixture with three replicas that have this clock and these options. `None` if these tests are turned
+    /// off.
+    pub async fn with_clock(clock: &Clock, options: &[&str]) -> Option<Harness> {
+        let fixture = Fixture::empty().await?;
+        // The proxy speaks plain text. By a wrong clock, the API server's certificate is not valid.
+        fixture.route_through(|_| Box::pin(async { None })).await;
+        Some(Harness { group: new_group(&fixture, options, &clock.environment()), fixture })
+    }
+
+    /// Kills all replicas, and starts another group with empty data directories.
+    pub async fn replace_group(&mut self) {
+        (0..3).for_each(|replica| self.group.kill(replica));
+        self.fixture.forget_groups().await;
+        self.group = new_group(&self.fixture, &[], &[]);
     }
 
     /// A client of the ledger.
@@ -247,4 +260,13 @@ impl Drop for Harness {
             }
         }
     }
+}
+
+/// Starts three replicas that follow a fixture, with these options and environment variables.
+fn new_group(fixture: &Fixture, options: &[&str], environment: &[(&str, &str)]) -> Group {
+    let kubeconfig = fixture.kubeconfig();
+    let mut variables = vec![("KUBECONFIG", kubeconfig.to_str().expect("text"))];
+    variables.extend_from_slice(environment);
+    let options = [&[fixture.mode()], options].concat();
+    Group::start_with(3, &options, &variables)
 }

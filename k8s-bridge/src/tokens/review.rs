@@ -1,4 +1,4 @@
-//! Who a token of Kubernetes names.
+//! Asks the API server who a token names.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -15,13 +15,12 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::user::{AUDIENCE, TokenUser};
 use crate::requests::answered;
-
-/// The audience that a token must be for, so that one that is meant for another service counts for nothing here.
-pub const AUDIENCE: &str = "holdfast";
 
 /// What the API server adds to the user of a token that was made for a Pod.
 const NODE: &str = "authentication.kubernetes.io/node-name";
+const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 
 /// After this long the API server is asked again. A token may have been revoked.
 const ASKED_AGAIN: Duration = Duration::from_mins(10);
@@ -29,17 +28,6 @@ const ASKED_AGAIN: Duration = Duration::from_mins(10);
 const KNOWN_MAX: usize = 1_024;
 /// The most questions at the same time. Anybody who reaches a replica can send it tokens.
 const AT_ONCE: usize = 8;
-
-/// A user, as the API server names one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TokenUser {
-    /// The name. That of a ServiceAccount is `system:serviceaccount:NAMESPACE:NAME`.
-    pub name: String,
-    /// The groups that the user belongs to.
-    pub groups: Vec<String>,
-    /// The Node of the Pod that the token was made for, if it was made for one.
-    pub node: Option<String>,
-}
 
 /// Asks the API server who a token names, and remembers its answers.
 ///
@@ -109,9 +97,10 @@ impl Tokens {
             return Ok(None);
         }
         let user = status.user.unwrap_or_default();
-        let node = user.extra.and_then(|mut extra| extra.remove(NODE)?.pop());
+        let mut extra = user.extra.unwrap_or_default();
+        let [node, node_uid] = [NODE, NODE_UID].map(|key| extra.remove(key).and_then(|mut values| values.pop()));
         let name = user.username.filter(|name| !name.is_empty()).ok_or("the API server names no user")?;
-        Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node }))
+        Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node, node_uid }))
     }
 
     fn remember(&self, token: &str, known: Known) {
@@ -198,7 +187,7 @@ mod tests {
         let server = Arc::new(Server::default());
         let (tokens, token) = (server.tokens(), token(3_600));
         server.say(Some(alice(AUDIENCE)));
-        let user = TokenUser { name: "alice".to_owned(), groups: vec!["staff".to_owned()], node: None };
+        let user = TokenUser { name: "alice".to_owned(), groups: vec!["staff".to_owned()], ..TokenUser::default() };
         for _ in 0..3 {
             assert_eq!(tokens.user(&token).await, Ok(Some(user.clone())));
         }
@@ -210,6 +199,16 @@ mod tests {
         assert_eq!(tokens.user(&token).await, Ok(None), "the token was revoked");
         server.say(None);
         assert!(tokens.user(&token).await.is_err(), "nothing is remembered of it");
+    }
+
+    #[tokio::test]
+    async fn the_answer_names_the_node_and_its_uid() {
+        let server = Arc::new(Server::default());
+        let mut status = alice(AUDIENCE);
+        status["user"]["extra"] = json!({NODE: ["n1"], NODE_UID: ["u1"]});
+        server.say(Some(status));
+        let user = server.tokens().user(&token(3_600)).await.expect("an answer").expect("a user");
+        assert_eq!((user.node.as_deref(), user.node_uid.as_deref()), (Some("n1"), Some("u1")));
     }
 
     #[tokio::test]

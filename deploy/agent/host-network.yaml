@@ -1,0 +1,14 @@
+# A patch for Pods that must run before their Node has a network for Pods. Such a Node is not ready.
+- op: add
+  path: /spec/template/spec/hostNetwork
+  value: true
+- op: add
+  path: /spec/template/spec/dnsPolicy
+  value: ClusterFirstWithHostNet
+- op: add
+  path: /spec/template/spec/tolerations
+  value:
+    - key: node.kubernetes.io/not-ready
+      operator: Exists
+    - key: node.kubernetes.io/network-unavailable
+      operator: Exists

@@ -1,0 +1,43 @@
+# Each replica has a fixed address, which the kubelet gives to containers as REPLICA_N_SERVICE_HOST.
+# Replicas and agents cannot ask the cluster's DNS, because its Pods wait for them to get addresses.
+apiVersion: v1
+kind: Service
+metadata:
+  name: replica-0
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: holdfast
+    statefulset.kubernetes.io/pod-name: holdfast-0
+  ports:
+    - name: grpc
+      port: 7601
+      targetPort: grpc
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: replica-1
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: holdfast
+    statefulset.kubernetes.io/pod-name: holdfast-1
+  ports:
+    - name: grpc
+      port: 7601
+      targetPort: grpc
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: replica-2
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: holdfast
+    statefulset.kubernetes.io/pod-name: holdfast-2
+  ports:
+    - name: grpc
+      port: 7601
+      targetPort: grpc

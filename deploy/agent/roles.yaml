@@ -1,0 +1,11 @@
+# A patch that gives the agents the role `node`. kustomization.yaml puts the Namespace after the fourth colon.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: holdfast-roles
+data:
+  roles.yaml: |
+    node: {users: ["system:serviceaccount:holdfast:holdfast-agent"], groups: ["holdfast:nodes"]}
+    viewer: {groups: ["holdfast:viewers"]}
+    operator: {groups: ["holdfast:operators"]}
+    admin: {groups: ["holdfast:admins"]}

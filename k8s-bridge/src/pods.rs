@@ -1,0 +1,89 @@
+//! What the leader knows of a Pod for which a Node asks for addresses.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::row::PodRef;
+
+use crate::key::Key;
+use crate::objects::{Kind, Object};
+use crate::requests::answered;
+use crate::static_pod;
+use crate::translate::{self, PodWish};
+use crate::watch::{Live, Objects};
+
+/// The Pods, as the present leader session sees them.
+#[derive(Debug, Default)]
+pub struct PodView(Mutex<Weak<Objects>>);
+
+/// Why a Pod gets no address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unserved {
+    /// Nobody knows the Pod, because there is no leader session or the API server does not answer.
+    Unknown(String),
+    /// What is missing is on its way.
+    NotYet(String),
+    /// The Pod is not what the Node says, or its annotations are wrong.
+    Refused(String),
+}
+
+/// The UID by which container runtimes know the Pod that the ledger knows by this one.
+pub fn runtime_uid(uid: &str) -> &str {
+    static_pod::hash(uid).unwrap_or(uid)
+}
+
+impl PodView {
+    /// Shows the objects of a leader session, until that ends.
+    pub(crate) fn show(&self, objects: &Arc<Objects>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(objects);
+    }
+
+    /// What a Pod of this Node asks for. `pod` has the UID that the container runtime knows.
+    pub async fn wish(&self, node: &Name, pod: &PodRef) -> Result<PodWish, Unserved> {
+        let objects = self.0.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        let objects = objects.ok_or(Unserved::Unknown("the leader does not follow the Kubernetes API".to_owned()))?;
+        let key = Key::pod(&pod.namespace, &pod.name);
+        let live = match objects.cache.get(&key) {
+            Some(live) if mismatch(&key, &live, node, pod).is_none() => live,
+            // The kubelet's watch may be ahead of ours.
+            _ => fetch(&objects, &key).await?,
+        };
+        if let Some(why) = mismatch(&key, &live, node, pod) {
+            return Err(Unserved::Refused(why));
+        }
+        // The reconciler would take this Pod for the earlier one, and free its addresses.
+        if objects.cache.uid(&key).is_some_and(|seen| seen != live.uid) {
+            return Err(Unserved::NotYet(format!("the leader has not seen the end of the former {key}")));
+        }
+        let within = Key::cluster(Kind::Namespace, pod.namespace.clone());
+        let namespace = match objects.cache.get(&within) {
+            Some(namespace) => namespace,
+            None => fetch(&objects, &within).await?,
+        };
+        let (Ok(object), Ok(Object::Namespace(namespace))) = (&live.object, &namespace.object) else {
+            return Err(Unserved::Refused(format!("{key} or its Namespace cannot be read")));
+        };
+        translate::pod_wish(object, namespace).map_err(|problems| {
+            Unserved::Refused(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+        })
+    }
+}
+
+async fn fetch(objects: &Objects, key: &Key) -> Result<Arc<Live>, Unserved> {
+    let answer = answered(objects.fetch(key)).await;
+    let answer = answer.map_err(|why| Unserved::Unknown(format!("the Kubernetes API does not show {key}: {why}")))?;
+    answer.map_err(|_| Unserved::Refused(format!("there is no {key}")))
+}
+
+/// Why an object is not the running Pod that a Node names.
+fn mismatch(key: &Key, live: &Live, node: &Name, named: &PodRef) -> Option<String> {
+    match &live.object {
+        Ok(Object::Pod(pod)) if pod.spec.node_name.as_ref() != Some(node) => {
+            Some(format!("{key} is not on Node {node}"))
+        }
+        _ if runtime_uid(&live.uid) != &*named.uid => Some(format!("{key} does not have the UID {}", named.uid)),
+        Ok(Object::Pod(pod)) if translate::pod_is_gone(pod) => Some(format!("{key} has finished")),
+        Ok(Object::Pod(pod)) if pod.spec.host_network => Some(format!("{key} uses the network of its Node")),
+        _ => None,
+    }
+}

@@ -1,0 +1,154 @@
+//! Whether the addresses that an Attach grants go with their Pod, and only with it.
+
+use std::time::Duration;
+
+use holdfast_statemachine::Action;
+use holdfast_statemachine::attachment::{AttachmentId, Detach};
+use serde_json::{Value, json};
+use tokio::time::{advance, timeout};
+
+use super::{Fixture, keep, on_node, set};
+use crate::key::Key;
+use crate::lane::Lane;
+use crate::mirror::Feed;
+use crate::reasons::EventReason;
+use crate::reconcile::absence::SHOWN_AGAIN;
+use crate::watch::{Pods, StatefulSets};
+
+const PATH: &str = "/api/v1/namespaces/db/pods/web";
+
+/// A Pod without annotations and owners.
+fn web(uid: &str, phase: &str) -> Value {
+    let metadata = json!({"namespace": "db", "name": "web", "uid": uid});
+    json!({"metadata": metadata, "spec": {"nodeName": "n"}, "status": {"phase": phase}})
+}
+
+fn key() -> Key {
+    Key::pod(&"db".into(), &"web".into())
+}
+
+/// Asks the API server for the Pods that may be gone.
+async fn prove(fixture: &Fixture) {
+    let unproven = fixture.reconciler.unproven.of(Lane::Addresses);
+    if unproven.due() > 0 {
+        fixture.reconciler.release_if_gone(unproven.take().await).await.expect("it leads");
+    }
+}
+
+/// Reconciles what the feed queues for the changes so far.
+async fn follow(fixture: &Fixture) {
+    let it = &fixture.reconciler;
+    let feed = Feed::new(it.ledger.clone(), it.objects.clone(), it.queues.clone(), it.feedback.clone());
+    let running = tokio::spawn(feed.run());
+    let queued = timeout(Duration::from_secs(20), it.queues.reconcile.of(Lane::Addresses).take()).await;
+    running.abort();
+    it.pass(queued.expect("the feed queues the Pod")).await.expect("it leads");
+    prove(fixture).await;
+}
+
+/// A watch shows the end of the Pod `web`: its deletion, or this object under its name.
+async fn end(fixture: &Fixture, next: Option<&Value>) {
+    if let Some(next) = next {
+        fixture.api.put(PATH, |it| it.clone_from(next));
+        fixture.show::<Pods>(next);
+    } else {
+        fixture.reconciler.objects.cache.delete(key(), &keep::<Pods>(&web("first", "Running")).1);
+    }
+    fixture.reconcile(&key()).await;
+    prove(fixture).await;
+}
+
+fn ends() -> [Option<Value>; 4] {
+    [None, Some(web("first", "Succeeded")), Some(web("second", "Pending")), Some(web("second", "Failed"))]
+}
+
+#[tokio::test]
+async fn every_end_of_a_pod_releases_its_address() {
+    for next in ends() {
+        let fixture = Fixture::new();
+        fixture.show::<Pods>(&web("first", "Running"));
+        fixture.ledger.attach("web", "first", "eth0");
+        follow(&fixture).await;
+        assert_eq!(fixture.held(), 1);
+        end(&fixture, next.as_ref()).await;
+        assert_eq!(fixture.held(), 0, "{next:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_address_that_is_granted_after_the_end_of_its_pod_is_released() {
+    for next in ends() {
+        let fixture = Fixture::new();
+        fixture.show::<Pods>(&web("first", "Running"));
+        end(&fixture, next.as_ref()).await;
+        fixture.ledger.attach("web", "first", "eth0");
+        follow(&fixture).await;
+        assert_eq!(fixture.held(), 0, "{next:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_no_watch_has_shown_yet_keeps_its_address() {
+    for shown in [None, Some(web("first", "Running")), Some(web("first", "Failed"))] {
+        let fixture = Fixture::new();
+        if let Some(former) = &shown {
+            fixture.show::<Pods>(former);
+        }
+        fixture.api.put(PATH, |it| *it = web("second", "Pending"));
+        fixture.ledger.attach("web", "second", "eth0");
+        follow(&fixture).await;
+        assert_eq!(fixture.held(), 1, "{shown:?}");
+        end(&fixture, None).await;
+        assert_eq!(fixture.held(), 1, "the deletion is that of the former Pod");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_releases_the_addresses_of_pods_that_are_gone_and_waits_for_static_ones() {
+    let fixture = Fixture::new();
+    fixture.ledger.attach("web", "first", "eth0");
+    fixture.ledger.attach("etcd-n", "static:db/etcd-n/hash", "eth0");
+    for held in [1, 0] {
+        fixture.reconciler.sweep(Lane::Addresses);
+        prove(&fixture).await;
+        assert_eq!(fixture.held(), held);
+        advance(SHOWN_AGAIN).await;
+    }
+}
+
+#[tokio::test]
+async fn the_address_of_a_second_interface_goes_with_a_bound_pod() {
+    for next in [on_node(0, "pod-0", "Succeeded"), on_node(0, "pod-0-again", "Pending")] {
+        let fixture = Fixture::new();
+        fixture.declare::<StatefulSets>(&set(1));
+        fixture.declare::<Pods>(&on_node(0, "pod-0", "Running"));
+        fixture.ledger.attach("pg-0", "pod-0", "eth0");
+        fixture.ledger.attach("pg-0", "pod-0", "net1");
+        assert_eq!(fixture.held(), 2);
+        fixture.api.put("/api/v1/namespaces/db/pods/pg-0", |it| it.clone_from(&next));
+        fixture.reconcile(&fixture.show::<Pods>(&next)).await;
+        prove(&fixture).await;
+        assert_eq!(fixture.held(), 1, "{next}");
+    }
+}
+
+#[tokio::test]
+async fn a_reserved_address_on_a_second_interface_counts_as_used() {
+    for is_attached in [false, true] {
+        let mut fixture = Fixture::new();
+        let mut pod = on_node(0, "pod-0", "Running");
+        pod["status"]["podIPs"] = json!([{"ip": "192.168.0.7"}]);
+        fixture.declare::<StatefulSets>(&set(1));
+        fixture.declare::<Pods>(&pod);
+        let key = fixture.show::<Pods>(&pod);
+        if is_attached {
+            fixture.ledger.attach("pg-0", "pod-0", "net1");
+            fixture.reconcile(&key).await;
+            let id = AttachmentId { node: "n".into(), container: "pod-0".into(), interface: "net1".into() };
+            fixture.ledger.apply(vec![Action::Detach(Detach { id, boot: "boot".into() })]);
+        }
+        fixture.reconcile(&key).await;
+        let warned = fixture.events.remember.try_recv().ok().map(|(_, event)| event.reason);
+        assert_eq!(warned, (!is_attached).then_some(EventReason::AddressNotUsed));
+    }
+}

@@ -1,0 +1,85 @@
+//! ADD.
+
+use std::io::{self, BufReader, Read, Write};
+use std::net::IpAddr;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use holdfast_cni::{Add, Address, Call, Code, Directory, Error, Ipam, MESSAGE_MAX, Pod, variable};
+use ipnet::IpNet;
+use serde_json::{Value, json};
+
+/// The longest wait for an agent that hangs. It is above the agent's longest `--add-wait`, and below the kubelet's 4 min.
+const PATIENCE: Duration = Duration::from_secs(200);
+
+/// The specification's result.
+pub fn add(call: &Call, ipam: Ipam, directory: &Directory) -> Result<Value, Error> {
+    let Ipam { pools, mut routes, mut dns, resolv_conf } = ipam;
+    if let Some(file) = resolv_conf {
+        let unread = |error| Code::Io.because(format!("ipam.resolvConf: {}: {error}", file.display()));
+        dns.add(&std::fs::read_to_string(&file).map_err(unread)?);
+    }
+    let addresses = ask(directory, &request(call, pools)?).map_err(|error| {
+        let socket = directory.socket();
+        Code::TryAgainLater.because(format!("Holdfast's agent does not answer at {}: {error}", socket.display()))
+    })??;
+    // Pods of one network can have different families, and a main plugin fails at a route without a next hop.
+    routes.retain(|route| addresses.iter().any(|it| it.gateway.is_ipv4() == route.dst.addr().is_ipv4()));
+    let ip = |address: &Address| {
+        let mut ip = json!(address);
+        if call.version < "1.0.0" {
+            ip["version"] = if address.gateway.is_ipv4() { "4" } else { "6" }.into();
+        }
+        ip
+    };
+    Ok(json!({"ips": addresses.iter().map(ip).collect::<Value>(), "routes": routes, "dns": dns}))
+}
+
+fn request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
+    let arguments = std::env::var("CNI_ARGS").unwrap_or_default();
+    let argument = |key: &str| {
+        let mut pairs = arguments.split(';').filter_map(|pair| pair.split_once('='));
+        pairs.find(|(name, value)| *name == key && !value.is_empty()).map(|(_, value)| value)
+    };
+    let required = |key: &str| {
+        let missing = || Code::InvalidVariable.because(format!("CNI_ARGS lacks {key}: only Pods get addresses"));
+        argument(key).map(str::to_owned).ok_or_else(missing)
+    };
+    let mut requested = Vec::new();
+    for text in argument("IP").into_iter().flat_map(|list| list.split(',')) {
+        requested.push(address(Code::InvalidVariable, "IP of CNI_ARGS", text)?);
+    }
+    for path in [&["runtimeConfig", "ips"][..], &["args", "cni", "ips"]] {
+        for text in call.field::<Option<Vec<String>>>(path)?.unwrap_or_default() {
+            requested.push(address(Code::InvalidConfiguration, &path.join("."), &text)?);
+        }
+    }
+    requested.sort_unstable();
+    requested.dedup();
+    Ok(Add {
+        id: Call::attachment()?,
+        pod: Pod {
+            namespace: required("K8S_POD_NAMESPACE")?,
+            name: required("K8S_POD_NAME")?,
+            uid: required("K8S_POD_UID")?,
+        },
+        network: call.field(&["name"])?,
+        netns: variable("CNI_NETNS")?,
+        pools,
+        requested,
+    })
+}
+
+/// A prefix is passed over, because the pool decides that.
+fn address(code: Code, field: &str, text: &str) -> Result<IpAddr, Error> {
+    let address = text.parse().or_else(|_| text.parse::<IpNet>().map(|net| net.addr()));
+    address.map_err(|_| code.not_allowed(field, format!("{text:?}"), "an IP address, with or without a prefix"))
+}
+
+/// The socket stays open until the answer. The agent stops waiting for the group when it closes.
+fn ask(directory: &Directory, add: &Add) -> io::Result<Result<Vec<Address>, Error>> {
+    let mut agent = UnixStream::connect(directory.socket())?;
+    agent.set_read_timeout(Some(PATIENCE))?;
+    agent.write_all(format!("{}\n", json!(add)).as_bytes())?;
+    Ok(serde_json::from_reader(BufReader::new(agent.take(MESSAGE_MAX)))?)
+}

@@ -1,0 +1,82 @@
+//! `holdfast-ipam`: an IPAM plugin of the CNI specification. It hands ADD to the Node's agent, and answers the other
+//! calls from the agent's directory.
+
+mod add;
+
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::SystemTime;
+
+use holdfast_cni::{Call, Code, Command, Directory, Error, Ipam, Record};
+use serde::Deserialize;
+
+/// The key under which a GC lists what still exists.
+const VALID: &str = "cni.dev/valid-attachments";
+
+fn main() -> ExitCode {
+    let called = SystemTime::now();
+    holdfast_cni::run(|call| {
+        let named: Option<PathBuf> = call.field(&["ipam", "agentDir"])?;
+        let directory = &Directory(named.unwrap_or_else(|| Directory::DEFAULT.into()));
+        // DEL and STATUS do not read the section. A mistake in it must not keep Pods from ending, or a Node NotReady.
+        let ipam = || Ipam::read(&call.config["ipam"]);
+        match call.command {
+            Command::Add => return add::add(call, ipam()?, directory).map(Some),
+            Command::Del => directory.end(&Call::attachment()?).map_err(unusable(directory))?,
+            Command::Check => ipam().and_then(|_| check(call, directory))?,
+            Command::Gc => ipam().and_then(|_| collect(call, directory, called))?,
+            Command::Status => status(directory)?,
+        }
+        Ok(None)
+    })
+}
+
+fn unusable(directory: &Directory) -> impl Fn(io::Error) -> Error {
+    |error| Code::Io.because(format!("{}: {error}", directory.0.display()))
+}
+
+fn check(call: &Call, directory: &Directory) -> Result<(), Error> {
+    let id = Call::attachment()?;
+    let shown = call.previous_addresses(id.interface())?;
+    let has_ended = directory.has_ended(&id).map_err(unusable(directory))?;
+    let record = directory.record(&id).map_err(unusable(directory))?.filter(|_| !has_ended);
+    let record = record.ok_or_else(|| Code::UnknownContainer.because(format!("{id} has no addresses")))?;
+    match record.addresses.iter().find(|given| !shown.contains(&given.address)) {
+        Some(given) => Err(Code::OtherAddresses.because(format!("prevResult lacks {}, which {id} has", given.address))),
+        None => Ok(()),
+    }
+}
+
+/// Ends the attachments of this network that are not listed and began before the call.
+fn collect(call: &Call, directory: &Directory, called: SystemTime) -> Result<(), Error> {
+    #[derive(Deserialize)]
+    struct Valid {
+        #[serde(rename = "containerID")]
+        container: String,
+        ifname: String,
+    }
+    if call.config.get(VALID).is_none() {
+        return Err(Code::InvalidConfiguration.because(format!("{VALID} is missing: it lists what still exists")));
+    }
+    // Go writes an empty list as `null`.
+    let valid = call.field::<Option<Vec<Valid>>>(&[VALID])?.unwrap_or_default();
+    let network: String = call.field(&["name"])?;
+    for Record { add, began, .. } in directory.records().map_err(unusable(directory))? {
+        let is_valid = valid.iter().any(|it| it.container == add.id.container() && it.ifname == add.id.interface());
+        if add.network == network && began < called && !is_valid {
+            directory.end(&add.id).map_err(unusable(directory))?;
+        }
+    }
+    Ok(())
+}
+
+/// Never looks at the agent or the group. containerd makes a Node `NotReady` for an error here, so one outage of the
+/// group would have the Pods of all Nodes evicted.
+fn status(directory: &Directory) -> Result<(), Error> {
+    if directory.accepted().exists() {
+        return Ok(());
+    }
+    let why = std::fs::read_to_string(directory.refusal()).unwrap_or_else(|_| "its agent has not asked".to_owned());
+    Err(Code::NotAvailable.because(format!("Holdfast has not accepted this Node: {why}")))
+}

@@ -1,0 +1,125 @@
+//! What a container runtime passes to a plugin, and how the plugin answers.
+
+use std::io::{self, Read, Write};
+use std::process::ExitCode;
+
+use ipnet::IpNet;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::attachment::AttachmentId;
+use crate::error::{Code, Error};
+
+/// The versions of the specification. They sort as texts.
+const VERSIONS: [&str; 4] = ["0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+/// The longest configuration, in bytes. That of a GC lists all attachments of the Node.
+const INPUT_MAX: u64 = 4 << 20;
+
+/// `CNI_COMMAND`. [`run`] answers VERSION by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// An attachment begins.
+    Add,
+    /// An attachment has ended.
+    Del,
+    /// Is an attachment as it was?
+    Check,
+    /// All attachments but the listed ones have ended.
+    Gc,
+    /// Can ADD be served?
+    Status,
+}
+
+/// One call of a plugin.
+#[derive(Debug)]
+pub struct Call {
+    /// What is wanted.
+    pub command: Command,
+    /// `cniVersion`, which is one that has the command.
+    pub version: &'static str,
+    /// The network's configuration.
+    pub config: Value,
+}
+
+/// A variable of the environment that must be there.
+pub fn variable(name: &str) -> Result<String, Error> {
+    let value = std::env::var(name).ok().filter(|value| !value.is_empty());
+    value.ok_or_else(|| Code::InvalidVariable.because(format_args!("{name} is missing: a container runtime sets it")))
+}
+
+impl Call {
+    fn new(name: &str, config: Value) -> Result<Call, Error> {
+        let (command, since) = match name {
+            "ADD" => (Command::Add, 0),
+            "DEL" => (Command::Del, 0),
+            "CHECK" => (Command::Check, 1),
+            "GC" => (Command::Gc, 3),
+            "STATUS" => (Command::Status, 3),
+            _ => {
+                let allowed = "ADD, DEL, CHECK, GC, STATUS or VERSION";
+                return Err(Code::InvalidVariable.not_allowed("CNI_COMMAND", name, allowed));
+            }
+        };
+        let (asked, known) = (&config["cniVersion"], &VERSIONS[since..]);
+        let version = known.iter().find(|version| asked == *version).ok_or_else(|| {
+            Code::IncompatibleVersion.not_allowed("cniVersion", asked, format!("{} for {name}", known.join(", ")))
+        })?;
+        Ok(Call { command, version, config })
+    }
+
+    /// The attachment that the environment names.
+    pub fn attachment() -> Result<AttachmentId, Error> {
+        AttachmentId::new(&variable("CNI_CONTAINERID")?, &variable("CNI_IFNAME")?)
+    }
+
+    /// The value at a path of keys. One that is missing reads as `null`.
+    pub fn field<T: DeserializeOwned>(&self, path: &[&str]) -> Result<T, Error> {
+        let value = path.iter().fold(&self.config, |value, key| &value[key]);
+        T::deserialize(value).map_err(|error| Code::InvalidConfiguration.not_allowed(&path.join("."), value, error))
+    }
+
+    /// The addresses that `prevResult` has on this interface of the sandbox, or on no particular one.
+    pub fn previous_addresses(&self, interface: &str) -> Result<Vec<IpNet>, Error> {
+        #[derive(Deserialize)]
+        #[serde(expecting = "the result of an earlier ADD")]
+        struct Previous {
+            ips: Option<Vec<Ip>>,
+            #[serde(default)]
+            interfaces: Value,
+        }
+        #[derive(Deserialize)]
+        struct Ip {
+            address: IpNet,
+            interface: Option<usize>,
+        }
+        let Previous { ips, interfaces } = self.field(&["prevResult"])?;
+        let is_ours = |at: usize| interfaces[at]["name"] == interface && interfaces[at]["sandbox"].is_string();
+        Ok(ips.into_iter().flatten().filter(|ip| ip.interface.is_none_or(is_ours)).map(|ip| ip.address).collect())
+    }
+}
+
+/// Reads the call of this process, and prints the result or the error of `plugin`.
+pub fn run(plugin: impl FnOnce(&Call) -> Result<Option<Value>, Error>) -> ExitCode {
+    let mut version = json!(VERSIONS[VERSIONS.len() - 1]);
+    let answer = variable("CNI_COMMAND").and_then(|command| {
+        let config = serde_json::from_reader::<_, Value>(io::stdin().lock().take(INPUT_MAX));
+        if let Some(asked) = config.as_ref().ok().and_then(|config| config["cniVersion"].as_str()) {
+            version = asked.into();
+        }
+        if command == "VERSION" {
+            return Ok(Some(json!({"supportedVersions": VERSIONS})));
+        }
+        let config = config.map_err(|error| Code::Undecodable.because(format!("the input is not JSON: {error}")))?;
+        plugin(&Call::new(&command, config)?)
+    });
+    let (mut output, code) = match answer {
+        Ok(None) => return ExitCode::SUCCESS,
+        Ok(Some(result)) => (result, ExitCode::SUCCESS),
+        Err(error) => (json!(error), ExitCode::FAILURE),
+    };
+    if let Some(fields) = output.as_object_mut() {
+        fields.insert("cniVersion".to_owned(), version);
+    }
+    writeln!(io::stdout(), "{output}").map_or(ExitCode::FAILURE, |()| code)
+}

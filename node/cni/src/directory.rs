@@ -1,0 +1,101 @@
+//! The agent's directory. With it the plugin answers every call but ADD by itself.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+
+use crate::attachment::{AttachmentId, Record};
+
+/// The agent's directory, which only its owner can enter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Directory(pub PathBuf);
+
+impl Directory {
+    /// Where it is, unless the agent and the network say otherwise.
+    pub const DEFAULT: &str = "/var/lib/holdfast-agent";
+
+    /// The socket on which the agent answers ADD.
+    pub fn socket(&self) -> PathBuf {
+        self.0.join("add.sock")
+    }
+
+    /// The socket on which the agent learns that the spool has something new.
+    pub fn bell(&self) -> PathBuf {
+        self.0.join("spool.sock")
+    }
+
+    /// The file that exists once the group has accepted this Node.
+    pub fn accepted(&self) -> PathBuf {
+        self.0.join("accepted")
+    }
+
+    /// The file that says why the group refuses this Node, or has never accepted it.
+    pub fn refusal(&self) -> PathBuf {
+        self.0.join("refusal")
+    }
+
+    /// The folder with one [`Record`] for each attachment. Only the agent writes it.
+    pub fn journal(&self) -> PathBuf {
+        self.0.join("journal")
+    }
+
+    /// The folder with one empty file for each attachment that has ended, until the group knows that.
+    pub fn spool(&self) -> PathBuf {
+        self.0.join("spool")
+    }
+
+    /// The record of an attachment. One that a power cut has torn counts as missing: the group has a copy.
+    pub fn record(&self, id: &AttachmentId) -> io::Result<Option<Record>> {
+        match fs::read(self.journal().join(id.to_string())) {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// All records.
+    pub fn records(&self) -> io::Result<Vec<Record>> {
+        named_in(&self.journal())?.iter().filter_map(|id| self.record(id).transpose()).collect()
+    }
+
+    /// Ends an attachment for good. This never waits for the agent.
+    ///
+    /// The file's name says everything, so it cannot be torn, and it needs no block of a full disk.
+    pub fn end(&self, id: &AttachmentId) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(self.spool())?;
+        File::create(self.spool().join(id.to_string()))?;
+        File::open(self.spool())?.sync_all()?;
+        // An agent that does not hear this finds the file with its next heartbeat.
+        drop(self.ring());
+        Ok(())
+    }
+
+    fn ring(&self) -> io::Result<usize> {
+        let socket = UnixDatagram::unbound()?;
+        socket.set_nonblocking(true)?;
+        socket.send_to(b"\n", self.bell())
+    }
+
+    /// Whether the spool has the end of an attachment.
+    pub fn has_ended(&self, id: &AttachmentId) -> io::Result<bool> {
+        self.spool().join(id.to_string()).try_exists()
+    }
+
+    /// The attachments in the spool.
+    pub fn ended(&self) -> io::Result<BTreeSet<AttachmentId>> {
+        named_in(&self.spool())
+    }
+}
+
+/// The attachments that the files of a folder are named after.
+fn named_in(folder: &Path) -> io::Result<BTreeSet<AttachmentId>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
+        entries => entries?,
+    };
+    let id = |entry: fs::DirEntry| entry.file_name().into_string().ok()?.try_into().ok();
+    entries.filter_map(|entry| entry.map(id).transpose()).collect()
+}

@@ -1,0 +1,151 @@
+//! `holdfast-ipam` against the CNI specification. The test stands in for the agent.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixListener;
+use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime};
+
+use holdfast_cni::{Add, AttachmentId, Directory, Pod, Record};
+use serde_json::{Value, json};
+
+const POD: &str = "IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=db-0;K8S_POD_UID=u";
+
+struct Node(Directory, #[expect(dead_code, reason = "it is removed when dropped")] tempfile::TempDir);
+
+fn ips() -> Value {
+    json!([{"address": "10.0.0.7/24", "gateway": "10.0.0.1"}, {"address": "fd00::7/64", "gateway": "fd00::1"}])
+}
+
+impl Node {
+    fn new() -> Node {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        Node(Directory(folder.path().to_owned()), folder)
+    }
+
+    /// What the plugin prints. The configuration is completed with what it lacks.
+    fn call(&self, command: &str, mut config: Value, variables: &[(&str, &str)]) -> Value {
+        config["ipam"]["agentDir"] = json!(self.0.0);
+        config["name"] = "pods".into();
+        config.as_object_mut().expect("an object").entry("cniVersion").or_insert("1.1.0".into());
+        let mut plugin = Command::new(env!("CARGO_BIN_EXE_holdfast-ipam"));
+        plugin.envs([("CNI_COMMAND", command), ("CNI_CONTAINERID", "c"), ("CNI_IFNAME", "eth0"), ("CNI_ARGS", POD)]);
+        plugin.env("CNI_NETNS", "/run/netns/c").envs(variables.iter().copied());
+        let mut plugin = plugin.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
+        plugin.stdin.take().expect("is piped").write_all(config.to_string().as_bytes()).expect("it reads");
+        let output = plugin.wait_with_output().expect("it ends");
+        let printed: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        assert_eq!(output.status.success(), printed["code"].is_null(), "{printed}");
+        printed
+    }
+
+    /// What the agent is asked, and what the plugin makes of its answer.
+    fn add(self, config: Value, arguments: &str, answer: Value) -> (Value, Value) {
+        let listener = UnixListener::bind(self.0.socket()).expect("listens");
+        let agent = std::thread::spawn(move || {
+            let (mut plugin, _) = listener.accept().expect("it calls");
+            let line = BufReader::new(&plugin).lines().next().expect("a line").expect("text");
+            write!(plugin, "{answer}").expect("it reads");
+            serde_json::from_str(&line).expect("JSON")
+        });
+        let result = self.call("ADD", config, &[("CNI_ARGS", arguments)]);
+        assert!(result["code"].is_null(), "{result}");
+        (agent.join().expect("it was asked"), result)
+    }
+
+    fn record(&self, container: &str, network: &str, began: SystemTime) {
+        let id = AttachmentId::new(container, "eth0").expect("is allowed");
+        let file = self.0.journal().join(id.to_string());
+        let pod = Pod { namespace: "shop".into(), name: "db-0".into(), uid: "u".into() };
+        let add = Add { id, pod, network: network.into(), netns: String::new(), pools: vec![], requested: vec![] };
+        let addresses = serde_json::from_value(ips()).expect("addresses");
+        let record = Record { add, addresses, boot: "1".into(), began, recorded: true };
+        std::fs::create_dir_all(self.0.journal()).expect("a folder");
+        std::fs::write(file, json!(record).to_string()).expect("writes");
+    }
+
+    fn ended(&self) -> Vec<String> {
+        self.0.ended().expect("reads").iter().map(ToString::to_string).collect()
+    }
+}
+
+#[test]
+fn each_version_has_its_form_of_the_result() {
+    let versions = ["0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+    assert_eq!(
+        Node::new().call("VERSION", json!({}), &[]),
+        json!({"cniVersion": "1.1.0", "supportedVersions": versions})
+    );
+    for version in versions {
+        let routes = json!([{"dst": "0.0.0.0/0"}, {"dst": "::/0", "gw": "fd00::2", "priority": 5}]);
+        let dns = json!({"nameservers": ["10.0.0.53"]});
+        let config = json!({"cniVersion": version, "bridge": "any", "ipam": {"routes": routes, "dns": dns}});
+        let (_, result) = Node::new().add(config, POD, json!({"Ok": ips()}));
+        let mut ips = ips();
+        if version.starts_with('0') {
+            (ips[0]["version"], ips[1]["version"]) = ("4".into(), "6".into());
+        }
+        assert_eq!(result, json!({"cniVersion": version, "ips": ips, "routes": routes, "dns": dns}));
+    }
+}
+
+#[test]
+fn the_options_of_host_local_work() {
+    let node = Node::new();
+    let file = node.0.0.join("resolv.conf");
+    std::fs::write(&file, "# nameserver 1.1.1.1\nnameserver 10.0.0.53\nsearch a b\n").expect("writes");
+    let ipam = json!({"pools": ["p"], "resolvConf": file, "routes": [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]});
+    let config =
+        json!({"ipam": ipam, "runtimeConfig": {"ips": ["10.0.0.7/24"]}, "args": {"cni": {"ips": ["fd00::7"]}}});
+    let (asked, result) = node.add(config, &format!("{POD};IP=10.0.0.8"), json!({"Ok": [ips()[0]]}));
+    assert_eq!((&asked["pools"], &asked["requested"]), (&json!(["p"]), &json!(["10.0.0.7", "10.0.0.8", "fd00::7"])));
+    assert_eq!(result["dns"], json!({"nameservers": ["10.0.0.53"], "search": ["a", "b"]}));
+    assert_eq!(result["routes"], json!([{"dst": "0.0.0.0/0"}]));
+}
+
+#[test]
+fn errors_have_the_code_of_the_specification_and_name_what_is_wrong() {
+    let no_uid = ("CNI_ARGS", "K8S_POD_NAMESPACE=shop;K8S_POD_NAME=db-0");
+    for (command, config, variable, code, text) in [
+        ("ADD", json!({"cniVersion": "0.2.0"}), None, 1, "\"0.2.0\" is not allowed: 0.3.1, "),
+        ("CHECK", json!({"cniVersion": "0.3.1"}), None, 1, "0.4.0, 1.0.0, 1.1.0 for CHECK"),
+        ("GC", json!({"cniVersion": "1.0.0"}), None, 1, "1.1.0 for GC"),
+        ("ADD", json!({"ipam": {"subnet": "10.0.0.0/8"}}), None, 2, "ipam.subnet: \"10.0.0.0/8\""),
+        ("ADD", json!({}), Some(no_uid), 4, "K8S_POD_UID"),
+        ("ADD", json!({}), Some(("CNI_NETNS", "")), 4, "CNI_NETNS"),
+        ("DEL", json!({}), Some(("CNI_CONTAINERID", "../c")), 4, "CNI_CONTAINERID: \"../c\""),
+        ("MOVE", json!({}), None, 4, "CNI_COMMAND: MOVE"),
+        ("ADD", json!({"ipam": {"routes": [{"dst": "all"}]}}), None, 7, "ipam.routes"),
+        ("ADD", json!({"runtimeConfig": {"ips": ["x"]}}), None, 7, "runtimeConfig.ips: \"x\""),
+        ("CHECK", json!({}), None, 7, "prevResult"),
+        ("ADD", json!({}), None, 11, "agent does not answer"),
+        ("STATUS", json!({}), None, 50, "has not accepted this Node"),
+    ] {
+        let error = Node::new().call(command, config, variable.as_slice());
+        assert!(error["code"] == code && error["msg"].as_str().is_some_and(|it| it.contains(text)), "{text}: {error}");
+    }
+}
+
+#[test]
+fn check_del_and_status_need_no_agent() {
+    let (node, wrong) = (Node::new(), json!({"ipam": {"misspelt": 1}}));
+    let check = |ips: Value| node.call("CHECK", json!({"prevResult": {"ips": ips}}), &[])["code"].as_u64();
+    node.record("c", "pods", SystemTime::now());
+    assert_eq!((check(ips()), check(json!([ips()[0]]))), (None, Some(100)));
+    std::fs::write(node.0.accepted(), "").expect("writes");
+    for command in ["STATUS", "DEL", "DEL"] {
+        assert_eq!(node.call(command, wrong.clone(), &[("CNI_NETNS", ""), ("CNI_ARGS", "")]), Value::Null);
+    }
+    assert_eq!((node.ended(), check(ips())), (vec!["c:eth0".to_owned()], Some(3)));
+}
+
+#[test]
+fn gc_ends_only_what_is_of_its_network_not_listed_and_older() {
+    let (node, before) = (Node::new(), SystemTime::UNIX_EPOCH);
+    node.record("listed", "pods", before);
+    node.record("stale", "pods", before);
+    node.record("other", "storage", before);
+    node.record("newer", "pods", SystemTime::now() + Duration::from_hours(1));
+    assert!(node.call("GC", json!({}), &[])["code"] == 7 && node.ended().is_empty());
+    node.call("GC", json!({"cni.dev/valid-attachments": [{"containerID": "listed", "ifname": "eth0"}]}), &[]);
+    assert_eq!(node.ended(), ["stale:eth0"]);
+}

@@ -1,0 +1,78 @@
+//! Runs the agent's parts.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_api::v1::AgentId;
+use holdfast_cni::Directory;
+use tokio::net::{TcpListener, UnixDatagram, UnixListener};
+use tokio::task::JoinSet;
+
+use crate::adds::Adds;
+use crate::files::{self, at};
+use crate::group::{Group, Replicas};
+use crate::health::Health;
+use crate::host::{Claim, hardware};
+use crate::install::{Installation, Task};
+use crate::journal::Journal;
+use crate::session::Session;
+
+/// What whoever starts the agent decides.
+#[derive(Debug)]
+pub struct Options {
+    /// The name of the Node.
+    pub node: String,
+    /// The group.
+    pub replicas: Replicas,
+    /// A directory on the Node's disk. The plugin must be told the same one.
+    pub data_dir: PathBuf,
+    /// A directory that is empty after the Node has restarted, and only then.
+    pub run_dir: PathBuf,
+    /// How long an ADD waits for the group, or for a reservation that is on its way.
+    pub add_wait: Duration,
+    /// What is done about the Node's plugins and networks.
+    pub installation: Installation,
+    /// Where metrics and health are served, as `host:port`.
+    pub metrics_listen: Option<String>,
+}
+
+impl Options {
+    /// Where the plugin looks for `data_dir` by default.
+    pub const DATA_DIR: &str = Directory::DEFAULT;
+}
+
+/// Runs the agent until it cannot go on. It has nothing to finish, so it may be dropped or killed at any moment.
+pub async fn run(options: Options) -> io::Result<()> {
+    let Options { node, replicas, data_dir, run_dir, add_wait, installation, metrics_listen } = options;
+    let (machine, boot) = (Claim::take(&data_dir, "machine")?, Claim::take(&run_dir, "boot")?);
+    let agent = AgentId { node, machine: machine.id.clone() + &hardware(), boot: boot.id.clone() };
+    let group = Arc::new(Group::new(replicas, agent)?);
+    let journal = Arc::new(Journal::open(Directory(data_dir), boot.id.clone())?);
+    let health = Arc::new(Health::new(journal.clone()));
+    let (socket, bell) = (journal.directory.socket(), journal.directory.bell());
+    files::remove(&socket).and(files::remove(&bell))?;
+    let socket = UnixListener::bind(&socket).map_err(at(&socket))?;
+    let bell = UnixDatagram::bind(&bell).map_err(at(&bell))?;
+    if installation.task == Task::Install {
+        installation.put_plugins()?;
+    }
+    let mut tasks = JoinSet::new();
+    if let Some(address) = metrics_listen {
+        let unbound = |error| io::Error::other(format!("metrics-listen: {address}: {error}"));
+        tasks.spawn(health.clone().serve(TcpListener::bind(&address).await.map_err(unbound)?));
+    }
+    let adds = Adds { group: group.clone(), journal: journal.clone(), health: health.clone(), wait: add_wait };
+    tasks.spawn(adds.serve(socket));
+    // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
+    let session = async {
+        Session { group, journal, health, installation }.run(bell).await;
+        // A DaemonSet would start an agent again that has ended.
+        std::future::pending().await
+    };
+    tokio::select! {
+        never = session => never,
+        Some(ended) = tasks.join_next() => ended?,
+    }
+}

@@ -1,0 +1,84 @@
+//! Metrics and health of the agent over HTTP.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use crate::journal::Journal;
+
+/// How the agent is doing.
+pub struct Health {
+    /// Whether the group accepted the last heartbeat.
+    pub has_session: AtomicBool,
+    /// Why the agent is not ready.
+    pub trouble: watch::Sender<Option<String>>,
+    journal: Arc<Journal>,
+    adds: Family<[(&'static str, &'static str); 1], Counter>,
+    add_seconds: Histogram,
+}
+
+impl Health {
+    pub fn new(journal: Arc<Journal>) -> Health {
+        Health {
+            has_session: AtomicBool::new(false),
+            trouble: watch::Sender::new(Some("the agent is starting".to_owned())),
+            journal,
+            adds: Family::default(),
+            add_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
+        }
+    }
+
+    /// Counts an ADD by how it ended.
+    pub fn added(&self, result: &'static str, took: Duration) {
+        self.adds.get_or_create(&[("result", result)]).inc();
+        self.add_seconds.observe(took.as_secs_f64());
+    }
+
+    /// Serves `/metrics`, `/livez` and `/readyz`.
+    pub async fn serve(self: Arc<Health>, listener: TcpListener) -> io::Result<()> {
+        let routes = Router::new().route("/metrics", get(metrics)).route("/readyz", get(ready));
+        axum::serve(listener, routes.route("/livez", get(async || "ok\n")).with_state(self)).await
+    }
+}
+
+async fn ready(State(health): State<Arc<Health>>) -> (StatusCode, String) {
+    match &*health.trouble.borrow() {
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+        None => (StatusCode::OK, "ok\n".to_owned()),
+    }
+}
+
+async fn metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
+    let mut registry = Registry::with_prefix("holdfast_agent");
+    let (counts, spooled) = (health.journal.counts(), health.journal.directory.ended().unwrap_or_default().len());
+    for (name, help, value) in [
+        ("session", "Whether the group accepted the last heartbeat", health.has_session.load(Ordering::Relaxed).into()),
+        ("attachments", "Attachments in the journal", counts.all),
+        ("unrecorded_attachments", "Attachments that the group does not have", counts.all - counts.recorded),
+        ("refused_attachments", "Attachments that exist and that the group refuses", counts.refused),
+        ("adds_in_progress", "ADDs that are not answered yet", counts.adding),
+        ("spooled_ends", "Ends of attachments that the group has not been told", spooled),
+    ] {
+        registry.register(name, help, ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)));
+    }
+    registry.register("adds", "ADDs by their result: group, journal, failed or abandoned", health.adds.clone());
+    registry.register_with_unit("add_duration", "How long ADDs took", Unit::Seconds, health.add_seconds.clone());
+    let mut text = String::new();
+    encode(&mut text, &registry).expect("writing to a text cannot fail");
+    ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)
+}

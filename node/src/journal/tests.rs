@@ -1,0 +1,75 @@
+use holdfast_cni::Pod;
+use tempfile::TempDir;
+
+use super::*;
+
+fn open(folder: &TempDir, boot: &str) -> io::Result<Journal> {
+    Journal::open(Directory(folder.path().to_owned()), boot.to_owned())
+}
+
+fn add(container: &str, uid: &str) -> Add {
+    let pod = Pod { namespace: "shop".into(), name: "db-0".into(), uid: uid.into() };
+    let id = AttachmentId::new(container, "eth0").expect("is allowed");
+    Add { id, pod, network: "pods".into(), netns: String::new(), pools: Vec::new(), requested: Vec::new() }
+}
+
+/// A journal in which the group has answered one ADD.
+fn with_first() -> io::Result<(TempDir, Journal, AttachmentId)> {
+    let (folder, first) = (tempfile::tempdir()?, add("first", "pod"));
+    let journal = open(&folder, "1")?;
+    let address = Address { address: "10.0.0.2/24".parse().expect("is one"), gateway: [10, 0, 0, 1].into() };
+    journal.begin(&first).record(vec![address])?;
+    Ok((folder, journal, first.id))
+}
+
+#[test]
+fn what_is_attached_is_told_before_what_has_ended() -> io::Result<()> {
+    let (folder, journal, first) = with_first()?;
+    assert_eq!(journal.end_vanished()?, []);
+    let (journal, second) = (open(&folder, "2")?, add("second", "pod"));
+    assert_eq!(journal.end_vanished()?, std::slice::from_ref(&first));
+    assert!(journal.begin(&add("other", "next pod")).inherit()?.is_none());
+    assert!(journal.begin(&second).inherit()?.is_some());
+    let journal = open(&folder, "2")?;
+    assert_eq!(journal.give_up(9)?, []);
+    journal.confirm(&second.id)?;
+    assert_eq!(journal.give_up(9)?, [first]);
+    Ok(())
+}
+
+#[test]
+fn nothing_is_inherited_once_the_group_may_know_of_the_end() -> io::Result<()> {
+    let (folder, journal, first) = with_first()?;
+    let listed = journal.directory.records()?;
+    journal.directory.end(&first)?;
+    assert_eq!(journal.give_up(9)?, [first]);
+    let journal = open(&folder, "1")?;
+    journal.compare(journal.recorded(), listed)?;
+    assert!(journal.begin(&add("second", "pod")).inherit()?.is_none());
+    Ok(())
+}
+
+#[test]
+fn an_end_waits_for_the_add_of_its_container() -> io::Result<()> {
+    let ((_folder, journal, _), slow) = (with_first()?, add("slow", "another"));
+    let adding = journal.begin(&slow);
+    journal.directory.end(&slow.id)?;
+    assert_eq!(journal.give_up(9)?, []);
+    drop(adding);
+    assert_eq!(journal.give_up(9)?, [slow.id]);
+    Ok(())
+}
+
+#[test]
+fn each_side_gets_back_what_it_has_lost() -> io::Result<()> {
+    let (folder, journal, first) = with_first()?;
+    let listed = journal.directory.records()?;
+    fs::write(journal.directory.journal().join(first.to_string()), "{\"torn")?;
+    let journal = open(&folder, "1")?;
+    journal.compare(journal.recorded(), listed)?;
+    assert_eq!(journal.recorded(), [first].into());
+    journal.compare(journal.recorded(), Vec::new())?;
+    assert_eq!(journal.untold()?.len(), 1);
+    assert!(journal.begin(&add("second", "pod")).inherit()?.is_none());
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! The messages of agents, and the ledger's types.
+
+use holdfast_api::v1;
+use holdfast_bridge::pods::runtime_uid;
+use holdfast_bridge::translate::annotations::{NAME_ALLOWED, is_object_name};
+use holdfast_statemachine::Name;
+use holdfast_statemachine::attachment::{Attach, AttachmentId, AttachmentRow, InterfaceAddress, PutAgent};
+use holdfast_statemachine::command::Labels;
+use holdfast_statemachine::row::PodRef;
+
+use crate::wire::{Invalid, Within, address, name, name_or_empty, required};
+
+/// The name of an object. It may become a part of a request's path.
+fn object(field: &str, text: &str) -> Result<Name, Invalid> {
+    if is_object_name(text) { Ok(text.into()) } else { Err(Invalid::new(field, text, NAME_ALLOWED)) }
+}
+
+pub fn agent(agent: Option<&v1::AgentId>) -> Result<PutAgent, Invalid> {
+    let v1::AgentId { node, machine, boot } = required("agent", agent)?;
+    let node = object("agent.node", node)?;
+    Ok(PutAgent { node, machine: name("agent.machine", machine.clone())?, boot: name("agent.boot", boot.clone())? })
+}
+
+pub fn id(agent: &PutAgent, id: &v1::SandboxId) -> Result<AttachmentId, Invalid> {
+    let (container, interface) = (name("container", id.container.clone())?, name("interface", id.interface.clone())?);
+    Ok(AttachmentId { node: agent.node.clone(), container, interface })
+}
+
+/// An Attach as the Node asks for it. Its Pod has the UID that the container runtime knows.
+pub fn attach(agent: &PutAgent, request: &v1::AttachRequest) -> Result<Attach, Invalid> {
+    let sandbox = required("sandbox", request.sandbox.as_ref())?;
+    Ok(Attach {
+        id: id(agent, required("sandbox.id", sandbox.id.as_ref())?).within("sandbox.id")?,
+        boot: agent.boot.clone(),
+        pod: PodRef {
+            namespace: object("sandbox.pod_namespace", &sandbox.pod_namespace)?,
+            name: object("sandbox.pod_name", &sandbox.pod_name)?,
+            uid: name("sandbox.pod_uid", sandbox.pod_uid.clone())?,
+            container_id: None,
+            interface: None,
+        },
+        network: name("sandbox.network", sandbox.network.clone())?,
+        sandbox: name_or_empty(sandbox.netns.clone()).within("sandbox.netns")?,
+        pools: request.pools.iter().map(|pool| object("pools", pool)).collect::<Result<_, _>>()?,
+        addresses: request.addresses.iter().map(|text| address("addresses", text)).collect::<Result<_, _>>()?,
+        namespace_labels: Labels::new(),
+    })
+}
+
+pub fn addresses(row: &AttachmentRow) -> Vec<v1::InterfaceAddress> {
+    let message = |InterfaceAddress { address, prefix_length, gateway }: &InterfaceAddress| v1::InterfaceAddress {
+        address: format!("{address}/{prefix_length}"),
+        gateway: gateway.to_string(),
+    };
+    row.addresses.iter().map(message).collect()
+}
+
+pub fn recorded((id, row): (&AttachmentId, &AttachmentRow)) -> v1::heartbeat_response::Recorded {
+    let sandbox = v1::Sandbox {
+        id: Some(v1::SandboxId { container: id.container.to_string(), interface: id.interface.to_string() }),
+        network: row.network.to_string(),
+        pod_namespace: row.pod.namespace.to_string(),
+        pod_name: row.pod.name.to_string(),
+        pod_uid: runtime_uid(&row.pod.uid).to_owned(),
+        netns: row.sandbox.to_string(),
+    };
+    v1::heartbeat_response::Recorded { sandbox: Some(sandbox), boot: row.boot.to_string(), addresses: addresses(row) }
+}

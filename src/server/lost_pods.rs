@@ -1,0 +1,40 @@
+//! Counts the addresses with which Pods may still run that are gone.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::Bound;
+
+use holdfast_statemachine::attachment::AttachmentId;
+use holdfast_statemachine::command::ObjectId;
+use holdfast_statemachine::row::PodRef;
+use holdfast_statemachine::{Ledger, Store};
+
+/// How many attachments are read at a time. Entries of the log wait meanwhile.
+const ROWS_AT_A_TIME: usize = 256;
+
+/// Whether the ledger was told of the end of a Pod that has an attachment.
+pub fn is_gone(ledger: &Ledger, pod: &PodRef) -> bool {
+    ledger.recorded(&ObjectId::Pod(pod.namespace.clone(), pod.name.clone())).is_none_or(|(_, uid)| uid != pod.uid)
+}
+
+/// How many addresses have a lost Pod (R19.2), or an attachment that has outlived its Pod (R21.19).
+pub fn lost_pod_addresses(store: &Store) -> usize {
+    let mut addresses: BTreeSet<IpAddr> = store.read(|ledger| ledger.tables().lost().keys().copied().collect());
+    let mut after = Bound::Unbounded;
+    while let Some(last) = store.read(|ledger| add_attached(ledger, after.clone(), &mut addresses)) {
+        after = Bound::Excluded(last);
+    }
+    addresses.len()
+}
+
+/// Adds the addresses of the next attachments whose Pods are gone. Returns the last attachment that it read.
+fn add_attached(ledger: &Ledger, after: Bound<AttachmentId>, addresses: &mut BTreeSet<IpAddr>) -> Option<AttachmentId> {
+    let mut last = None;
+    for (id, row) in ledger.tables().attachments().range((after, Bound::Unbounded)).take(ROWS_AT_A_TIME) {
+        if is_gone(ledger, &row.pod) {
+            addresses.extend(row.addresses.iter().map(|it| it.address));
+        }
+        last = Some(id);
+    }
+    last.cloned()
+}

@@ -1,0 +1,75 @@
+//! The agents of Nodes: R21.2 to R21.6.
+
+use super::Ledger;
+use super::refusals::{malformed, unknown};
+use crate::Name;
+use crate::attachment::{AgentRow, DeleteAgent, PutAgent};
+use crate::change::Event;
+use crate::command::Kubelet;
+use crate::outcome::{Outcome, Rejection};
+
+/// The longest text that an agent may send, in bytes.
+pub(super) const TEXT_MAX: usize = 512;
+
+/// R21.6
+pub(super) fn check_texts(texts: &[(&str, &Name)]) -> Result<(), Rejection> {
+    match texts.iter().find(|(_, text)| text.is_empty() || text.len() > TEXT_MAX) {
+        Some((field, text)) => Err(malformed(field, text, "1 to 512 bytes")),
+        None => Ok(()),
+    }
+}
+
+impl Ledger {
+    /// R21.2, R21.3
+    pub(super) fn put_agent(&mut self, put: &PutAgent) -> Result<Outcome, Rejection> {
+        let PutAgent { node, machine, boot } = put.clone();
+        check_texts(&[("machine", &machine), ("boot", &boot)])?;
+        match self.tables().nodes().get(&node) {
+            None => return Err(unknown("Node", &node)),
+            Some(row) if row.kubelet == Kubelet::OutOfService => return Err(Rejection::OutOfService { node }),
+            Some(_) => {}
+        }
+        let old = self.tables().agents().get(&node);
+        match old.map(|old| (old.machine == machine, old.boot == boot)) {
+            Some((true, true)) => return Ok(Outcome::default()),
+            Some((false, false)) if self.tables().attachments_on(&node).next().is_some() => {
+                return Err(Rejection::OtherAgent { node });
+            }
+            _ => {}
+        }
+        let detached = old.map(|old| old.detached.clone()).unwrap_or_default();
+        let stamp = self.emit(Event::AgentAccepted { node: node.clone(), boot: boot.clone() });
+        self.put(node, AgentRow { machine, boot, detached, stamp });
+        Ok(Outcome::default())
+    }
+
+    /// R21.5
+    pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Result<Outcome, Rejection> {
+        self.agent(&delete.node, &delete.boot)?;
+        if self.tables().attachments_on(&delete.node).next().is_none() {
+            self.remove_agent(&delete.node);
+        }
+        Ok(Outcome::default())
+    }
+
+    /// R21.5. The Node's attachments end by their deadline, so that no command has to end thousands.
+    pub(super) fn remove_agent(&mut self, node: &Name) {
+        if self.remove::<AgentRow>(node).is_some() {
+            self.emit(Event::AgentRemoved { node: node.clone() });
+        }
+    }
+
+    /// R21.4
+    pub(super) fn agent(&self, node: &Name, boot: &Name) -> Result<&AgentRow, Rejection> {
+        check_texts(&[("boot", boot)])?;
+        let row = self.tables().agents().get(node).filter(|row| row.boot == *boot);
+        row.ok_or_else(|| Rejection::NoAgent { node: node.clone() })
+    }
+
+    /// Whether attachments say what runs on a Node, or on every Node if it is not known which: R19.13.
+    pub(super) fn has_agent(&self, node: Option<&Name>) -> bool {
+        let agents = self.tables().agents();
+        // Only declared Nodes have agents.
+        node.map_or(agents.len() == self.tables().nodes().len(), |node| agents.contains_key(node))
+    }
+}

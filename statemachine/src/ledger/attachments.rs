@@ -1,0 +1,225 @@
+//! Where addresses are in use: page 21 of `docs/rules`.
+
+use std::net::IpAddr;
+
+use super::Ledger;
+use super::agents::{TEXT_MAX, check_texts};
+use super::grants::check_wish;
+use super::refusals::{malformed, unknown};
+use super::tenants::Tenant;
+use crate::attachment::{AgentRow, Attach, AttachmentId, AttachmentRow, Detach, InterfaceAddress};
+use crate::change::Event;
+use crate::holder::{Holder, PodRef};
+use crate::object::{PoolId, PoolKind, Source, StatefulSetId};
+use crate::outcome::{Outcome, Rejection};
+use crate::stamp::Stamp;
+use crate::{Family, Name};
+
+/// A Pod that holds so many addresses gets no more: R21.23.
+const PER_POD_MAX: usize = 32;
+
+/// R21.6
+fn check_id(id: &AttachmentId) -> Result<(), Rejection> {
+    check_texts(&[("container", &id.container), ("interface", &id.interface)])
+}
+
+/// R21.6
+fn check(attach: &Attach) -> Result<(), Rejection> {
+    check_id(&attach.id)?;
+    let PodRef { namespace, name, uid, .. } = &attach.pod;
+    check_texts(&[("network", &attach.network), ("pod.namespace", namespace), ("pod.name", name), ("pod.uid", uid)])?;
+    if attach.sandbox.len() > TEXT_MAX {
+        return Err(malformed("sandbox", &attach.sandbox, "at most 512 bytes"));
+    }
+    check_wish(&attach.pools, &attach.addresses)
+}
+
+fn in_use(address: IpAddr, by: &AttachmentId, row: &AttachmentRow) -> Rejection {
+    Rejection::InUse { address, by: by.clone(), pod: row.pod.clone() }
+}
+
+impl Ledger {
+    /// R21.7 to R21.16
+    pub(super) fn attach(&mut self, source: &Source, attach: &Attach) -> Result<Outcome, Rejection> {
+        check(attach)?;
+        let Attach { id, boot, pod, network, sandbox, .. } = attach.clone();
+        let agent = self.agent(&id.node, &boot)?;
+        let is_alike = |row: &AttachmentRow| row.pod.uid == pod.uid && row.network == network;
+        if let Some(row) = self.tables().attachments().get(&id) {
+            let other = row.addresses.first().filter(|_| !is_alike(row));
+            return other.map_or(Ok(Outcome::default()), |first| Err(in_use(first.address, &id, row)));
+        }
+        if agent.detached.contains(&id.fingerprint()) {
+            return Err(Rejection::Detached { id });
+        }
+        let here = || self.tables().attachments_on(&id.node);
+        if here().count() >= AttachmentRow::PER_NODE_MAX {
+            return Err(malformed("node", &id.node, "at most 4096 attachments on one Node"));
+        }
+        let predecessor = here().find(|(other, row)| other.interface == id.interface && is_alike(row));
+        let addresses = match predecessor.map(|(_, row)| row.addresses.clone()) {
+            Some(addresses) => addresses,
+            None => self.addresses_for(source, attach)?,
+        };
+        let pod = PodRef { container_id: None, interface: None, ..pod };
+        let mut stamp = Stamp::default();
+        for &InterfaceAddress { address, .. } in &addresses {
+            // R21.1. A refusal takes back the whole command.
+            let is_another = |(other, row): &(&AttachmentId, &AttachmentRow)| {
+                (&other.node, &other.interface, &row.pod.uid) != (&id.node, &id.interface, &pod.uid)
+            };
+            if let Some((other, row)) = self.attachments_of(address).find(is_another) {
+                return Err(in_use(address, other, row));
+            }
+            stamp = self.emit(Event::Attached { address, id: id.clone(), pod: pod.clone() });
+        }
+        self.put(id, AttachmentRow { pod, network, boot, sandbox, addresses, stamp });
+        Ok(Outcome::default())
+    }
+
+    /// The addresses of an attachment without a predecessor. Those that the Pod lacks are granted: R21.11 to R21.14.
+    fn addresses_for(&mut self, source: &Source, attach: &Attach) -> Result<Vec<InterfaceAddress>, Rejection> {
+        if attach.pools.is_empty() {
+            return Err(malformed("pools", "", "at least one pool"));
+        }
+        let mut pools = self.known_pools(PoolKind::IpPool, &attach.pools)?;
+        if let Some(pod) = self.namesake(&attach.pod) {
+            return Err(Rejection::OtherPod { pod });
+        }
+        let lacks_pool = |address: &IpAddr| self.of_family(&pools, Family::of(*address)).is_empty();
+        if let Some(address) = attach.addresses.iter().copied().find(lacks_pool) {
+            return Err(Rejection::AddressOutside { address, pools });
+        }
+        let (mut addresses, mut asked) = (Vec::new(), attach.addresses.clone());
+        for family in Family::ALL {
+            let Some(address) = self.address_of_interface(attach, &self.of_family(&pools, family), family)? else {
+                continue;
+            };
+            let by_name = asked.extract_if(.., |other| Family::of(*other) == family).next();
+            if by_name.is_some_and(|other| other != address) {
+                let grant = self.tables().grants()[&address].clone();
+                return Err(Rejection::OwnerHolds { owner: grant.holder, address, pool: grant.pool });
+            }
+            pools.retain(|pool| self.family_of(pool) != Some(family));
+            addresses.push(address);
+        }
+        if !pools.is_empty() && self.held_by_pod(&attach.pod.namespace, &attach.pod.name).len() >= PER_POD_MAX {
+            return Err(malformed("interface", &attach.id.interface, "no further one for a Pod with 32 addresses"));
+        }
+        let pod = PodRef { container_id: None, interface: Some(attach.id.interface.clone()), ..attach.pod.clone() };
+        let tenant = Tenant { namespace: &attach.pod.namespace, labels: &attach.namespace_labels };
+        let new = self.grant_new(&Holder::Pod { pod, source: source.clone() }, Some(tenant), &pools, &asked)?;
+        addresses.extend(new.granted.iter().map(|granted| granted.first));
+        addresses.sort_unstable();
+        addresses.into_iter().map(|address| self.with_subnet(address)).collect()
+    }
+
+    /// A Pod of the same name and another UID that is bound, or else that holds an address.
+    fn namesake(&self, pod: &PodRef) -> Option<PodRef> {
+        let at = self.holders().bound_by_name(&pod.namespace, &pod.name);
+        let bound = at.and_then(|at| Some(self.tables().ordinals().get(at)?.pod.as_ref()?.pod.clone()));
+        let holding = self.held_by_pod(&pod.namespace, &pod.name).into_iter().filter_map(|(_, row)| match row.holder {
+            Holder::Pod { pod, .. } => Some(pod),
+            _ => None,
+        });
+        bound.into_iter().chain(holding).find(|other| other.uid != pod.uid)
+    }
+
+    /// The address of these pools that the Pod has already for the interface: R21.12, R21.13.
+    fn address_of_interface(
+        &self,
+        attach: &Attach,
+        pools: &[PoolId],
+        family: Family,
+    ) -> Result<Option<IpAddr>, Rejection> {
+        let Attach { id, pod, .. } = attach;
+        let fits = |address: &IpAddr| {
+            let mut others = self.attachments_of(*address);
+            let is_on_another = others.any(|(other, row)| row.pod.uid == pod.uid && other.interface != id.interface);
+            self.pool_giving(pools, *address).is_some() && !is_on_another
+        };
+        let held = self.held_by_pod(&pod.namespace, &pod.name);
+        let held_for = |interface: Option<&Name>| -> Vec<IpAddr> {
+            let is_for =
+                |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.interface.as_ref() == interface);
+            held.iter().filter(|(_, row)| is_for(&row.holder)).map(|(address, _)| *address).collect()
+        };
+        let at = self.holders().bound_by_uid(&pod.uid);
+        let (reserved, reserved_in) =
+            at.and_then(|(set, ordinal)| self.reserved_address(set, *ordinal, family)).unzip();
+        let own: Vec<IpAddr> =
+            held_for(Some(&id.interface)).into_iter().chain(reserved).chain(held_for(None)).filter(fits).collect();
+        let address = own.iter().find(|address| attach.addresses.contains(address)).or(own.first()).copied();
+        if address.is_none()
+            && let Some(at @ (set, ordinal)) = at
+            && let Some(bound) = self.tables().ordinals().get(at).and_then(|row| row.pod.as_ref())
+            && pools.iter().any(|pool| bound.pools.contains(&pool.name))
+            && !reserved_in.is_some_and(|pool| bound.pools.contains(&pool.name))
+        {
+            let waiting = self.recorded_waiting(set);
+            return Err(Rejection::Unreserved { id: set.clone(), ordinal: *ordinal, waiting });
+        }
+        Ok(address)
+    }
+
+    /// The reserved address of a bound Pod, and its pool: R21.21.
+    fn reserved_address(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<(IpAddr, &PoolId)> {
+        let both = [self.used_by_pod(id, ordinal, family), self.current(id, ordinal, family)];
+        both.into_iter().flatten().find_map(|address| Some((address, self.spaces().pool_with(address)?)))
+    }
+
+    /// A held address that an IPPool gives now, with the subnet of that pool.
+    fn with_subnet(&self, address: IpAddr) -> Result<InterfaceAddress, Rejection> {
+        let pool = &self.tables().grants()[&address].pool;
+        let subnet = self.tables().pools().get(pool).and_then(|row| row.wanted.subnet.clone());
+        let subnet = subnet.ok_or_else(|| unknown(pool.kind.name(), &pool.name))?;
+        Ok(InterfaceAddress { address, prefix_length: subnet.prefix_length, gateway: subnet.gateway })
+    }
+
+    /// R21.8, R21.17
+    pub(super) fn detach(&mut self, detach: &Detach) -> Result<Outcome, Rejection> {
+        let Detach { id, boot } = detach;
+        check_id(id)?;
+        let mut agent = self.agent(&id.node, boot)?.clone();
+        if self.tables().attachments().contains_key(id) {
+            self.end_attachment(id);
+        } else if agent.detached.contains(&id.fingerprint()) {
+            return Ok(Outcome::default());
+        } else {
+            self.emit(Event::Detached { id: id.clone(), had: None });
+        }
+        if agent.detached.len() == AgentRow::DETACHED_MAX {
+            agent.detached.pop_front();
+        }
+        agent.detached.push_back(id.fingerprint());
+        self.put(id.node.clone(), agent);
+        Ok(Outcome::default())
+    }
+
+    /// R21.18
+    pub(super) fn end_first_attachment(&mut self, node: &Name) {
+        let first = self.tables().attachments_on(node).next().map(|(id, _)| id.clone());
+        if let Some(id) = first {
+            self.end_attachment(&id);
+        }
+    }
+
+    /// R21.17, R21.19, R21.20
+    fn end_attachment(&mut self, id: &AttachmentId) {
+        let Some(AttachmentRow { pod, addresses, .. }) = self.remove::<AttachmentRow>(id) else { return };
+        for &InterfaceAddress { address, .. } in &addresses {
+            self.emit(Event::Detached { id: id.clone(), had: Some((address, pod.clone())) });
+        }
+        for InterfaceAddress { address, .. } in addresses {
+            if self.kept_in_vain(address).is_some() {
+                self.tell_pods_ended(address);
+            }
+        }
+    }
+
+    /// The attachments that have an address, in the order of their names.
+    pub fn attachments_of(&self, address: IpAddr) -> impl Iterator<Item = (&AttachmentId, &AttachmentRow)> {
+        let ids = self.derived().attached.get(&address).into_iter().flatten();
+        ids.filter_map(|id| self.tables().attachments().get_key_value(id))
+    }
+}

@@ -1,0 +1,289 @@
+//! Agents and attachments: page 21 of `docs/rules`.
+
+use std::net::IpAddr;
+
+use holdfast_statemachine::attachment::{
+    AgentRow, Attach, AttachmentId, AttachmentRow, DeleteAgent, Detach, InterfaceAddress, PutAgent,
+};
+use holdfast_statemachine::command::{Grant, Kubelet, Owner, PodOwner};
+use holdfast_statemachine::row::{Holder, PodRef, Stamp};
+use holdfast_statemachine::{Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source};
+
+use super::node::unknown;
+use super::outcome::malformed;
+use super::reservation::pod_ref;
+use super::search::ip_pool;
+use super::{Model, Verdict};
+
+/// R21.6
+fn check_text(field: &str, text: &str) -> Result<(), Rejection> {
+    if (1..=512).contains(&text.len()) { Ok(()) } else { Err(malformed(field)) }
+}
+
+/// R21.6
+fn check_attach(attach: &Attach) -> Result<(), Rejection> {
+    check_text("container", &attach.id.container)?;
+    check_text("interface", &attach.id.interface)?;
+    check_text("network", &attach.network)?;
+    check_text("pod.namespace", &attach.pod.namespace)?;
+    check_text("pod.name", &attach.pod.name)?;
+    check_text("pod.uid", &attach.pod.uid)?;
+    if attach.sandbox.len() > 512 {
+        return Err(malformed("sandbox"));
+    }
+    if attach.pools.len() > 16 {
+        return Err(malformed("pools"));
+    }
+    if Family::ALL.into_iter().any(|family| by_name(attach, family).len() > 1) {
+        return Err(malformed("addresses"));
+    }
+    Ok(())
+}
+
+fn by_name(attach: &Attach, family: Family) -> Vec<IpAddr> {
+    attach.addresses.iter().copied().filter(|address| Family::of(*address) == family).collect()
+}
+
+fn has(row: &AttachmentRow, address: IpAddr) -> bool {
+    row.addresses.iter().any(|one| one.address == address)
+}
+
+impl Model {
+    pub(super) fn is_attached(&self, address: IpAddr) -> bool {
+        self.attachments.values().any(|row| has(row, address))
+    }
+
+    fn count_attachments(&self, node: &Name) -> usize {
+        self.attachments.keys().filter(|id| id.node == *node).count()
+    }
+
+    /// R21.2, R21.3
+    pub(super) fn put_agent(&mut self, put: &PutAgent) -> Verdict {
+        let PutAgent { node, machine, boot } = put.clone();
+        check_text("machine", &machine)?;
+        check_text("boot", &boot)?;
+        if self.nodes.get(&node).ok_or_else(|| unknown("Node", &node))?.kubelet == Kubelet::OutOfService {
+            return Err(Rejection::OutOfService { node });
+        }
+        let old = self.agents.get(&node);
+        if self.count_attachments(&node) > 0 && old.is_some_and(|row| row.machine != machine && row.boot != boot) {
+            return Err(Rejection::OtherAgent { node });
+        }
+        if old.is_none_or(|row| row.machine != machine || row.boot != boot) {
+            let detached = old.map(|row| row.detached.clone()).unwrap_or_default();
+            let row = AgentRow { machine, boot: boot.clone(), detached, stamp: Stamp::default() };
+            self.agents.insert(node.clone(), row);
+            self.emit(Event::AgentAccepted { node, boot });
+        }
+        Ok(Outcome::default())
+    }
+
+    /// R21.4
+    fn check_agent(&self, node: &Name, boot: &Name) -> Result<(), Rejection> {
+        check_text("boot", boot)?;
+        let is_agent = self.agents.get(node).is_some_and(|row| row.boot == *boot);
+        if is_agent { Ok(()) } else { Err(Rejection::NoAgent { node: node.clone() }) }
+    }
+
+    /// R21.5
+    pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Verdict {
+        self.check_agent(&delete.node, &delete.boot)?;
+        if self.count_attachments(&delete.node) == 0 {
+            self.remove_agent(&delete.node);
+        }
+        Ok(Outcome::default())
+    }
+
+    /// R21.5
+    pub(super) fn remove_agent(&mut self, node: &Name) {
+        if self.agents.remove(node).is_some() {
+            self.emit(Event::AgentRemoved { node: node.clone() });
+        }
+    }
+
+    /// R21.1, R21.7 to R21.10, R21.15, R21.16
+    pub(super) fn attach(&mut self, source: &Source, attach: &Attach) -> Verdict {
+        let id = &attach.id;
+        check_attach(attach)?;
+        self.check_agent(&id.node, &attach.boot)?;
+        if let Some(row) = self.attachments.get(id) {
+            if row.pod.uid == attach.pod.uid && row.network == attach.network {
+                return Ok(Outcome::default());
+            }
+            return Err(Rejection::InUse { address: row.addresses[0].address, by: id.clone(), pod: row.pod.clone() });
+        }
+        if self.agents[&id.node].detached.contains(&id.fingerprint()) {
+            return Err(Rejection::Detached { id: id.clone() });
+        }
+        if self.count_attachments(&id.node) >= 4_096 {
+            return Err(malformed("node"));
+        }
+        let (own, others): (Vec<_>, Vec<_>) = self.attachments.clone().into_iter().partition(|(other, row)| {
+            other.node == id.node && other.interface == id.interface && row.pod.uid == attach.pod.uid
+        });
+        let addresses = match own.into_iter().find(|(_, row)| row.network == attach.network) {
+            Some((_, predecessor)) => predecessor.addresses,
+            None => self.addresses_to_attach(source, attach)?,
+        };
+        for one in &addresses {
+            if let Some((by, row)) = others.iter().find(|(_, row)| has(row, one.address)) {
+                return Err(Rejection::InUse { address: one.address, by: by.clone(), pod: row.pod.clone() });
+            }
+        }
+        let Attach { pod, network, boot, sandbox, .. } = attach.clone();
+        let pod = PodRef { container_id: None, interface: None, ..pod };
+        let row = AttachmentRow { pod, network, boot, sandbox, addresses, stamp: Stamp::default() };
+        self.attachments.insert(id.clone(), row.clone());
+        for one in &row.addresses {
+            self.emit(Event::Attached { address: one.address, id: id.clone(), pod: row.pod.clone() });
+        }
+        Ok(Outcome::default())
+    }
+
+    /// What Pods of this name hold outside reservations, ascending, and as whom they hold it.
+    fn held_under_name(&self, of: &PodRef) -> Vec<(IpAddr, PodRef)> {
+        let with_pod = |address: IpAddr| {
+            let Holder::Pod { pod, .. } = &self.grants[&address].holder else { unreachable!("a Pod holds it") };
+            (address, pod.clone())
+        };
+        self.held_by_pod(&of.namespace, &of.name).into_iter().map(with_pod).collect()
+    }
+
+    /// R21.11
+    fn pools_to_attach(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
+        let pools: Vec<PoolId> = attach.pools.iter().map(ip_pool).collect();
+        if pools.is_empty() {
+            return Err(malformed("pools"));
+        }
+        if let Some(pool) = pools.iter().find(|pool| !self.pools.contains_key(*pool)) {
+            return Err(unknown("IPPool", &pool.name));
+        }
+        let bound = self.ordinals.values().filter_map(|row| row.pod.clone()).map(|bound| bound.pod);
+        let holding = self.held_under_name(&attach.pod).into_iter().map(|(_, pod)| pod);
+        for pod in bound.chain(holding) {
+            if pod.namespace == attach.pod.namespace && pod.name == attach.pod.name && pod.uid != attach.pod.uid {
+                return Err(Rejection::OtherPod { pod });
+            }
+        }
+        for &address in &attach.addresses {
+            if pools.iter().all(|pool| self.family(pool) != Family::of(address)) {
+                return Err(Rejection::AddressOutside { address, pools });
+            }
+        }
+        Ok(pools)
+    }
+
+    /// R21.12, R21.14
+    fn addresses_to_attach(&mut self, source: &Source, attach: &Attach) -> Result<Vec<InterfaceAddress>, Rejection> {
+        let named = self.pools_to_attach(attach)?;
+        let (mut found, mut lacking, mut asked) = (Vec::<IpAddr>::new(), Vec::<PoolId>::new(), Vec::<IpAddr>::new());
+        for family in Family::ALL {
+            let pools: Vec<PoolId> = named.iter().filter(|pool| self.family(pool) == family).cloned().collect();
+            let own = self.own_addresses(attach, &pools, family);
+            match (own.first().copied(), by_name(attach, family).pop()) {
+                (None, wish) => {
+                    self.refuse_unreserved(&attach.pod, &pools, family)?;
+                    lacking.extend(pools);
+                    asked.extend(wish);
+                }
+                (Some(address), Some(wish)) if !own.contains(&wish) => {
+                    let row = self.grants[&address].clone();
+                    return Err(Rejection::OwnerHolds { owner: row.holder, address, pool: row.pool });
+                }
+                (Some(first), wish) => found.push(wish.unwrap_or(first)),
+            }
+        }
+        let PodRef { namespace, name, uid, .. } = attach.pod.clone();
+        let (interface, namespace_labels) = (Some(attach.id.interface.clone()), attach.namespace_labels.clone());
+        let pod = PodOwner { namespace, name, uid, interface, namespace_labels, ..PodOwner::default() };
+        let holder = Holder::Pod { pod: pod_ref(&pod), source: source.clone() };
+        let grant = Grant { owner: Owner::Pod(pod), kind: PoolKind::IpPool, pools: Vec::new(), addresses: asked };
+        let before = self.grants.clone();
+        self.grant_new(&holder, &grant, &lacking)?;
+        found.extend(self.grants.keys().filter(|address| !before.contains_key(*address)));
+        found.sort_unstable();
+        let with_subnet = |address: IpAddr| {
+            let subnet = self.pools[&self.pool_of(address)].wanted.subnet.clone().expect("an IPPool has one");
+            InterfaceAddress { address, prefix_length: subnet.prefix_length, gateway: subnet.gateway }
+        };
+        Ok(found.into_iter().map(with_subnet).collect())
+    }
+
+    /// The addresses that the Pod has already and that count, in order: R21.12.
+    fn own_addresses(&self, attach: &Attach, pools: &[PoolId], family: Family) -> Vec<IpAddr> {
+        let held = self.held_under_name(&attach.pod);
+        let for_this = held.iter().filter(|(_, pod)| pod.interface.as_ref() == Some(&attach.id.interface));
+        let mut own: Vec<IpAddr> = for_this.map(|(address, _)| *address).collect();
+        own.extend(self.reserved_address(&attach.pod, family));
+        own.extend(held.iter().filter(|(_, pod)| pod.interface.is_none()).map(|(address, _)| *address));
+        own.retain(|address| pools.iter().any(|pool| self.gives(pool, *address)));
+        for (id, row) in &self.attachments {
+            if row.pod.uid == attach.pod.uid && id.interface != attach.id.interface {
+                own.retain(|address| !has(row, *address));
+            }
+        }
+        own
+    }
+
+    /// R21.21
+    fn reserved_address(&self, pod: &PodRef, family: Family) -> Option<IpAddr> {
+        let (id, ordinal) = self.bound_where(|bound| bound.pod.uid == pod.uid)?;
+        let is_given = |address: &IpAddr| self.gives(&self.pool_of(*address), *address);
+        let current = self.current(&id, ordinal, family).filter(is_given);
+        self.pod_uses(&id, ordinal, family).filter(is_given).or(current)
+    }
+
+    /// R21.13
+    fn refuse_unreserved(&self, pod: &PodRef, pools: &[PoolId], family: Family) -> Result<(), Rejection> {
+        let Some((id, ordinal)) = self.bound_where(|bound| bound.pod.uid == pod.uid) else { return Ok(()) };
+        let binding = self.ordinals[&(id.clone(), ordinal)].pod.clone().expect("it is bound");
+        let names = |pool: &PoolId| binding.pools.contains(&pool.name);
+        let is_served = self.reserved_address(pod, family).is_some_and(|address| names(&self.pool_of(address)));
+        if is_served || !pools.iter().any(names) {
+            return Ok(());
+        }
+        let waiting = self.reservations[&id].waiting.clone().map(|(_, waiting)| waiting).unwrap_or_default();
+        Err(Rejection::Unreserved { id, ordinal, waiting })
+    }
+
+    /// R21.8, R21.17
+    pub(super) fn detach(&mut self, detach: &Detach) -> Verdict {
+        let id = &detach.id;
+        check_text("container", &id.container)?;
+        check_text("interface", &id.interface)?;
+        self.check_agent(&id.node, &detach.boot)?;
+        let last = &mut self.agents.get_mut(&id.node).expect("it was checked").detached;
+        if last.contains(&id.fingerprint()) {
+            return Ok(Outcome::default());
+        }
+        last.push_back(id.fingerprint());
+        if last.len() > 256 {
+            last.pop_front();
+        }
+        if self.attachments.contains_key(id) {
+            self.end_attachment(id);
+        } else {
+            self.emit(Event::Detached { id: id.clone(), had: None });
+        }
+        Ok(Outcome::default())
+    }
+
+    /// The first attachment of a Node without an agent: R21.18.
+    pub(super) fn first_abandoned(&self) -> Option<AttachmentId> {
+        self.attachments.keys().find(|id| !self.agents.contains_key(&id.node)).cloned()
+    }
+
+    /// R21.17, R21.20
+    pub(super) fn end_attachment(&mut self, id: &AttachmentId) {
+        let row = self.attachments.remove(id).expect("it is recorded");
+        for one in &row.addresses {
+            self.emit(Event::Detached { id: id.clone(), had: Some((one.address, row.pod.clone())) });
+        }
+        for address in row.addresses.iter().map(|one| one.address) {
+            let is_freed = !self.grants.contains_key(&address);
+            if is_freed && !self.is_attached(address) && !self.lost.contains_key(&address) {
+                self.pods_ended(address);
+            }
+        }
+    }
+}

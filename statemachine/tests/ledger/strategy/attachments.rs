@@ -1,0 +1,135 @@
+//! Agents, and the sandboxes that they tell of.
+//!
+//! Agents run on `node3` and `node4` alone. Pods are mostly lost on the other Nodes, where R19.13 does not apply.
+
+use holdfast_statemachine::attachment::{Attach, DeleteAgent, PutAgent};
+use holdfast_statemachine::command::{
+    DeleteNode, Fence, Kubelet, OwnerRef, PutNode, PutPool, ReleaseGrant, Reserve, ReserveSpec, Retention,
+};
+use holdfast_statemachine::{Action, Name};
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::loss::lost;
+use super::stories::batched;
+use super::tenants::labels;
+use super::{Step, V4, V6, action, address_of, after, bind, grant_pod, ip_pools, kubelet, name, one_of, put_pool, uid};
+use crate::fixture::{attach, detach, ip_pool, on_interface, pool, put_agent, put_node, set, spec};
+
+const NODES: &[&str] = &["node3", "node4"];
+
+fn mostly(usual: &str, rare: &str) -> BoxedStrategy<Name> {
+    prop_oneof![14 => Just(name(usual)), 1 => Just(name(rare))].boxed()
+}
+
+fn pools() -> BoxedStrategy<Vec<Name>> {
+    prop_oneof![6 => Just(vec![name("a")]), 2 => Just(vec![name("a"), name("c")]), 1 => ip_pools()].boxed()
+}
+
+/// An Attach for the Pod `s-N` of this generation.
+fn attach_of(n: u32, generation: u32) -> BoxedStrategy<Attach> {
+    let node = if generation == 1 { mostly("node3", "node4") } else { mostly("node4", "node3") };
+    let names = (node, mostly("eth0", "net1"), mostly("net", "other"), mostly("b1", "b2"));
+    let asked = (option::weighted(0.1, address_of(V4)), option::weighted(0.04, address_of(V6)));
+    (names, 0..3_u32, pools(), asked, labels())
+        .prop_map(move |((node, interface, network, boot), nth, pools, (v4, v6), namespace_labels)| {
+            let usual = attach(&node, &format!("c{n}.{nth}"), &format!("s-{n}"), &format!("s-{n}.{generation}"));
+            let addresses = v4.into_iter().chain(v6).collect();
+            Attach { boot, network, pools, addresses, namespace_labels, ..on_interface(&usual, &interface) }
+        })
+        .boxed()
+}
+
+/// Any command of an agent.
+pub fn of_agent() -> BoxedStrategy<Action> {
+    let any_attach = || (0..4_u32, 1..3_u32).prop_flat_map(|(n, generation)| attach_of(n, generation));
+    let put = (one_of(NODES), one_of(&["m1", "m2"]), one_of(&["b1", "b1", "b2"]));
+    prop_oneof![
+        3 => put.prop_map(|(node, machine, boot)| Action::PutAgent(PutAgent { node, machine, boot })),
+        1 => one_of(NODES).prop_map(|node| Action::DeleteAgent(DeleteAgent { node, boot: name("b1") })),
+        4 => any_attach().prop_map(Action::Attach),
+        3 => any_attach().prop_map(|sandbox| detach(&sandbox)),
+    ]
+    .boxed()
+}
+
+/// A Node with an agent. It is silent, so that it can be fenced.
+fn node_with_agent(node: &str) -> [Action; 2] {
+    let put = PutNode { uid: name("u1"), kubelet: Kubelet::Silent, ..put_node(node) };
+    [Action::PutNode(put), put_agent(node, "m1", "b1")]
+}
+
+/// A Node is fenced, deleted or changed, and mostly comes back.
+fn node_trouble() -> BoxedStrategy<Vec<Action>> {
+    (select(NODES), 0..3_u32, uid(), kubelet(), prop::bool::weighted(0.7))
+        .prop_map(|(node, way, uid, kubelet, comes_back)| {
+            let mut all = vec![match way {
+                0 => Action::Fence(Fence { node: name(node) }),
+                1 => Action::DeleteNode(DeleteNode { name: name(node), uid }),
+                _ => Action::PutNode(PutNode { uid, kubelet, ..put_node(node) }),
+            }];
+            if comes_back {
+                all.extend(node_with_agent(node));
+            }
+            all
+        })
+        .boxed()
+}
+
+fn scale(replicas: u32, pools: Vec<Name>) -> Action {
+    let spec = ReserveSpec { pools, when_scaled: Retention::Release, ..spec(replicas, &[]) };
+    Action::Reserve(Reserve { id: set("s"), uid: name("u1"), spec })
+}
+
+/// The Pod `s-N` starts and goes through some of what can happen to it. `s-0` and `s-1` are bound, and others are not.
+fn life(n: u32, generation: u32) -> BoxedStrategy<Vec<Action>> {
+    let start = move |generation: u32, sandbox: &Attach| -> Vec<Action> {
+        let bound = (n < 2).then(|| bind(set("s"), n, generation, sandbox.pools.clone()));
+        bound.into_iter().chain([Action::Attach(sandbox.clone())]).collect()
+    };
+    (attach_of(n, generation), attach_of(n, 3 - generation))
+        .prop_flat_map(move |(first, successor)| {
+            let mut anew = first.clone();
+            anew.id.container = format!("{}.anew", first.id.container).into();
+            let owner = OwnerRef::Pod(name("n"), first.pod.name.clone());
+            let gone = Action::ReleaseGrant(ReleaseGrant { owner, uid: first.pod.uid.clone(), revision: None });
+            let turns = vec![
+                vec![Action::Attach(anew)],
+                vec![Action::Attach(on_interface(&first, "net1"))],
+                vec![detach(&first), Action::Attach(first.clone())],
+                vec![lost("s", n, generation, Some(first.id.node.clone()), 1_000), gone.clone()],
+                vec![lost("s", n, generation, None, 1_000), gone],
+                start(3 - generation, &successor),
+            ];
+            let begin = start(generation, &first);
+            vec(select(turns), 0..4).prop_map(move |then| [begin.clone(), then.concat()].concat())
+        })
+        .boxed()
+}
+
+/// Pods come and go on two Nodes with agents, while their StatefulSet, their pools and the Nodes change.
+pub fn sandboxes(batch: usize) -> BoxedStrategy<Vec<Step>> {
+    let episode = prop_oneof![
+        9 => (0..4_u32, 1..3_u32).prop_flat_map(|(n, generation)| life(n, generation)),
+        3 => node_trouble(),
+        2 => (0..4_u32, pools()).prop_map(|(replicas, pools)| vec![scale(replicas, pools)]),
+        4 => vec(prop_oneof![of_agent(), put_pool(), grant_pod(), action()], 1..3),
+    ];
+    (pools(), any::<bool>(), any::<bool>(), vec((after(), episode), 3..10))
+        .prop_map(move |(pools, has_cool_down, strict, episodes)| {
+            let four = pool(ip_pool("a"), "10.0.0.1/24", &["10.0.0.10-10.0.0.17"]);
+            let six = pool(ip_pool("c"), "fd00::1/64", &["fd00::10-fd00::17"]);
+            let (cool_down, strict) = if has_cool_down { (1_000, strict) } else { (0, false) };
+            let declared =
+                [four, six].map(|put| Action::PutPool(PutPool { uid: name("u1"), cool_down, strict, ..put }));
+            let nodes = NODES.iter().copied().flat_map(node_with_agent);
+            let begin = declared.into_iter().chain(nodes).chain([scale(2, pools)]).map(|action| (0, action));
+            let then = episodes
+                .into_iter()
+                .flat_map(|(after, actions)| std::iter::once(after).chain(std::iter::repeat(0)).zip(actions));
+            batched(batch, begin.chain(then))
+        })
+        .boxed()
+}

@@ -1,0 +1,387 @@
+//! Pods get the addresses that they were promised, from a real kubelet, containerd and CNI's reference plugins.
+//!
+//! The cases share one cluster. `HOLDFAST_CASES=away,force` runs only those whose names contain one of these words.
+
+use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use holdfast_api::v1::{AgentId, AttachRequest, Attachment, ListAttachmentsRequest, Sandbox, SandboxId};
+use holdfast_api::{Access, Client};
+use serde_json::json;
+
+use super::nodes::{Cluster, NODES};
+use super::replicas::Replicas;
+use super::workloads::{is_reachable, pod, pool, set_of};
+use crate::faults::group::eventually_within;
+use crate::faults::{long, serial};
+use crate::fixtures::{credentials, http_get, run};
+
+const LAN: &str = "10.88.0.1/16";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pods_get_their_addresses() {
+    let _alone = serial().await;
+    let Some(cluster) = Cluster::start("cluster::pods::pods_get_their_addresses") else { return };
+    let mut replicas = Replicas::deploy(cluster).await;
+    replicas.cluster.apply(&[pool("six", "fd88::100:0", "fd88::100:ff", "fd88::1/64")]);
+    replicas.cluster.kube("delete statefulset/db");
+    let wanted = std::env::var("HOLDFAST_CASES").unwrap_or_default();
+    let mut failed = Vec::new();
+    macro_rules! cases {
+        ($($case:ident,)*) => { $(
+            if failed.len() < 2 && wanted.split(',').any(|word| stringify!($case).contains(word)) {
+                let began = Instant::now();
+                let passed = AssertUnwindSafe(Box::pin($case(&mut replicas))).catch_unwind().await.is_ok();
+                println!("{} passed: {passed}, in {:.0?}", stringify!($case), began.elapsed());
+                failed.extend((!passed).then_some(stringify!($case)));
+                replicas.cluster.kube("delete statefulsets,pods --all --wait=false");
+            }
+        )* };
+    }
+    cases!(
+        each_ordinal_has_its_address,
+        other_main_plugins_and_a_second_network_work,
+        a_pod_that_moves_is_announced,
+        restarts_of_sandbox_kubelet_and_containerd_change_no_address,
+        a_pod_without_an_address_says_why,
+        a_token_counts_for_its_own_node,
+        after_a_deletion_by_force_the_next_pod_waits,
+        a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted,
+        known_pods_come_back_while_the_group_is_away,
+        kills_of_agent_and_plugin_give_no_address_twice,
+    );
+    assert!(failed.is_empty(), "{failed:?}");
+    until("no attachment is left", async || replicas.attachments("").await.is_empty()).await;
+    until("no address is kept", async || {
+        let used = replicas.cluster.kube("get ippools --output=jsonpath={.items[*].status.usage.used}");
+        used.split(' ').all(|used| used == "0")
+    })
+    .await;
+    replicas.holdfast("check").expect(0);
+}
+
+/// The kubelet tries again after 10 to 15 s, and some cases take several tries.
+async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let look = async || holds().await.then_some(());
+    eventually_within(Duration::from_mins(2), Duration::from_millis(500), what, look).await;
+}
+
+impl Replicas {
+    /// The attachments of the Pods whose names begin like this.
+    async fn attachments(&self, pod: &str) -> Vec<Attachment> {
+        let all = self.client(0..3).list_attachments(ListAttachmentsRequest::default()).await.expect("it answers");
+        all.attachments.into_iter().filter(|it| it.pod.starts_with(&format!("default/{pod}"))).collect()
+    }
+
+    /// Waits until a Pod has only one attachment, which is not `former`, and which has the same addresses.
+    async fn made_anew(&self, name: &str, former: &Attachment) -> Attachment {
+        let is_new = |all: &[Attachment]| matches!(all, [one] if one.container != former.container);
+        until("the Pod has a new sandbox", async || is_new(&self.attachments(name).await)).await;
+        let new = self.attachments(name).await.remove(0);
+        assert_eq!(new.addresses, former.addresses);
+        until("the Pod answers", async || is_reachable(&new.addresses[0])).await;
+        new
+    }
+
+    /// The attachment of a Pod, once that runs.
+    async fn started(&self, name: &str) -> Attachment {
+        let shown = self.cluster.running(name).await;
+        let attachment = self.attachments(name).await.remove(0);
+        assert_eq!(attachment.addresses, shown);
+        attachment
+    }
+
+    /// Waits until `kubectl describe pod` has a line with all these words.
+    async fn says(&self, name: &str, words: &[&str]) {
+        until(&format!("{name} says {words:?}"), async || {
+            let described = self.cluster.kubectl(&["describe", "pod", name]).out;
+            let found = described.lines().find(|line| words.iter().all(|word| line.contains(word)));
+            found.inspect(|line| println!("{line}")).is_some()
+        })
+        .await;
+    }
+
+    fn all_ready(&self) {
+        self.cluster.kube("wait --for=condition=Ready --timeout=180s nodes --all");
+        self.rolled_out();
+        self.kubectl(&["rollout", "status", "daemonset/holdfast-agent", "--timeout=180s"]).expect(0);
+    }
+}
+
+fn reaches(cluster: &Cluster, node: usize, address: &str) -> bool {
+    cluster.on(node, &format!("LC_ALL=C timeout 5 bash -c '< /dev/tcp/{address}/9'")).err.contains("refused")
+}
+
+fn metric(node: usize, name: &str) -> usize {
+    let all = http_get(&format!("10.88.{node}.1:7681"), "/metrics");
+    let value = all.lines().find_map(|line| line.strip_prefix(&format!("holdfast_agent_{name} ")));
+    value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} is not in {all}"))
+}
+
+async fn each_ordinal_has_its_address(replicas: &mut Replicas) {
+    let cluster = &replicas.cluster;
+    let set = |size| {
+        let mut set = set_of(size, &pod("web", "web-4,web-6", ""));
+        set["metadata"]["annotations"] = json!({"holdfast.dev/headroom": "2"});
+        [set]
+    };
+    let check = async |ordinals: std::ops::Range<usize>| {
+        for ordinal in ordinals {
+            let promised = [format!("10.88.101.{}", 10 + ordinal), format!("fd88::101:{ordinal:x}")];
+            assert_eq!(cluster.running(&format!("web-{ordinal}")).await, promised);
+            // At least one of these is another Node than the Pod's.
+            assert!(promised.iter().all(|it| reaches(cluster, 1, it) && reaches(cluster, 2, it)), "{promised:?}");
+        }
+    };
+    cluster.apply(&[
+        pool("web-4", "10.88.101.10", "10.88.101.99", LAN),
+        pool("web-6", "fd88::101:0", "fd88::101:ff", "fd88::1/64"),
+    ]);
+    cluster.apply(&set(20));
+    check(0..20).await;
+    cluster.apply(&[pod("single", "web-4", "")]);
+    assert_eq!(cluster.running("single").await, ["10.88.101.32"], "it leaves the headroom alone");
+    cluster.apply(&set(22));
+    check(20..22).await;
+    cluster.apply(&set(2));
+    until("the others have ended", async || replicas.attachments("web").await.len() == 2).await;
+    cluster.apply(&set(4));
+    cluster.kube("delete pod web-1");
+    check(0..4).await;
+    cluster.kube("delete statefulset web --cascade=foreground");
+    cluster.apply(&set(3));
+    check(0..3).await;
+}
+
+async fn other_main_plugins_and_a_second_network_work(replicas: &mut Replicas) {
+    let cluster = &replicas.cluster;
+    cluster.apply(&[
+        pool("routed", "10.90.0.2", "10.90.0.9", "10.90.0.1/24"),
+        pool("storage", "10.89.0.2", "10.89.0.9", "10.89.0.1/24"),
+    ]);
+    let sets = ["macvlan", "ptp", "two"].map(|name| set_of(1, &cluster.in_networks(name, pod(name, "lan", "node1"))));
+    cluster.apply(&sets);
+    cluster.on(2, &format!("echo '{}' > /var/manifests/pod.json", pod("static", "lan", ""))).expect(0);
+    assert!(reaches(cluster, 2, &cluster.running("macvlan-0").await[0]));
+    assert_eq!(cluster.running("ptp-0").await, ["10.90.0.2"], "the network's pools count, and not the Pod's");
+    assert!(reaches(cluster, 1, "10.90.0.2"));
+    assert!(reaches(cluster, 2, &cluster.running("two-0").await[0]) && is_reachable("10.89.0.2"));
+    let listed = replicas.holdfast("node attachments node1").expect(0).out;
+    println!("{listed}");
+    assert!(listed.lines().any(|line| ["two-0", "eth1", "storage", "10.89.0.2"].iter().all(|it| line.contains(it))));
+    assert!(reaches(cluster, 1, &cluster.running("static-node2").await[0]));
+    cluster.on(2, "rm /var/manifests/pod.json").expect(0);
+}
+
+async fn a_pod_that_moves_is_announced(replicas: &mut Replicas) {
+    let cluster = &replicas.cluster;
+    let mac = |address: &String| {
+        let known = run(Command::new("ip").args(["-json", "neighbour", "show", address])).json();
+        known[0]["lladdr"].as_str().expect("the neighbour is known").to_owned()
+    };
+    cluster.apply(&[set_of(1, &pod("mover", "lan,six", "node1"))]);
+    let former = replicas.started("mover-0").await;
+    assert!(former.addresses.iter().all(|address| is_reachable(address)));
+    let former_mac = mac(&former.addresses[0]);
+    cluster.apply(&[set_of(1, &pod("mover", "lan,six", "node2"))]);
+    cluster.kube("delete pod mover-0");
+    assert_eq!(cluster.running("mover-0").await, former.addresses);
+    for address in &former.addresses {
+        assert_ne!(mac(address), former_mac, "the peer knows where {address} is before it asks");
+        assert!(is_reachable(address));
+    }
+    let history = replicas.holdfast(&format!("history {}", former.addresses[0])).expect(0).out;
+    println!("{history}");
+    assert!(["node1", "node2", "mover-0", &former.container[..12]].iter().all(|it| history.contains(it)));
+}
+
+async fn restarts_of_sandbox_kubelet_and_containerd_change_no_address(replicas: &mut Replicas) {
+    let cluster = &replicas.cluster;
+    cluster.apply(&[pod("stayer", "lan", "node1")]);
+    let mut attachment = replicas.started("stayer").await;
+    for (restarts, service) in (1..).zip(["kubelet", "containerd"]) {
+        cluster.on(1, &format!("pkill -KILL -x {service}")).expect(0);
+        let after = format!("after-{service}");
+        cluster.apply(&[pod(&after, "lan", "node1")]);
+        assert_ne!(cluster.running(&after).await, attachment.addresses);
+        assert_eq!(replicas.started("stayer").await, attachment);
+        cluster.on(1, &format!("runc --root /run/containerd/runc/k8s.io kill {} KILL", attachment.container)).expect(0);
+        attachment = replicas.made_anew("stayer", &attachment).await;
+        // A sandbox that containerd has not finished would not outlive containerd.
+        let restarted = format!("--for=jsonpath={{.status.containerStatuses[0].restartCount}}={restarts}");
+        cluster.kube(&format!("wait {restarted} --timeout=60s pod/stayer"));
+    }
+}
+
+async fn a_pod_without_an_address_says_why(replicas: &mut Replicas) {
+    let cluster = &replicas.cluster;
+    cluster.apply(&[pool("small", "10.88.102.1", "10.88.102.1", LAN), pod("first", "small", "")]);
+    cluster.running("first").await;
+    cluster.apply(&[pod("second", "small", ""), set_of(2, &pod("pair", "small", ""))]);
+    replicas.says("second", &["IPPool small is exhausted: 1 needed, 0 free, largest free run 0"]).await;
+    replicas.says("pair-1", &["ordinal 1 of StatefulSet default/pair", "2 needed, 0 free"]).await;
+    cluster.apply(&[pool("small", "10.88.102.1", "10.88.102.4", LAN)]);
+    assert_eq!(cluster.running("pair-1").await, ["10.88.102.3"]);
+    assert_eq!(cluster.running("second").await, ["10.88.102.4"]);
+}
+
+async fn a_token_counts_for_its_own_node(replicas: &mut Replicas) {
+    let cluster = &replicas.cluster;
+    cluster.apply(&[pod("victim", "lan", "node2")]);
+    let victim = replicas.started("victim").await;
+    let read = |node, file: &str| cluster.on(node, &format!("cat {file}")).expect(0).out;
+    let token = Some(read(1, "$(ls /var/lib/kubelet/pods/*/volumes/*projected/*/token | grep -v kube-api-access)"));
+    let access =
+        Access { credentials: Some(credentials(replicas.certificates.path(), false)), token, ..Access::default() };
+    let client = Client::with_access(replicas.client(0..3).endpoints(), &access).expect("endpoints");
+    let sandbox = Sandbox {
+        id: Some(SandboxId { container: "thief".into(), interface: "eth0".into() }),
+        network: victim.network,
+        pod_namespace: "default".into(),
+        pod_name: "victim".into(),
+        pod_uid: victim.pod_uid,
+        netns: String::new(),
+    };
+    for (node, why) in [(1, "is not on Node node1"), (2, "may ask only about the Node node1")] {
+        let (machine, boot) = (read(node, "/var/lib/holdfast-agent/machine"), read(node, "/run/holdfast/boot"));
+        let agent = Some(AgentId { node: format!("node{node}"), machine, boot });
+        let request = AttachRequest { agent, sandbox: Some(sandbox.clone()), in_use: true, ..AttachRequest::default() };
+        let refused = client.attach(request).await.expect_err("it is another Node's Pod").to_string();
+        assert!(refused.contains(why), "{refused}");
+    }
+}
+
+/// Runs a Pod on node3, lets `keep_alive` see to it that nobody ends it, and deletes it by force. The next one waits.
+async fn forced(replicas: &Replicas, set: &str, keep_alive: &str) -> Attachment {
+    let (cluster, name) = (&replicas.cluster, &format!("{set}-0"));
+    cluster.apply(&[set_of(1, &pod(set, "lan", "node3"))]);
+    let former = replicas.started(name).await;
+    cluster.apply(&[set_of(1, &pod(set, "lan", "node1"))]);
+    cluster.on(3, &keep_alive.replace("SANDBOX", &former.container)).expect(0);
+    cluster.kube(&format!("delete pod {name} --force"));
+    replicas.says(name, &["still in use", &former.pod_uid, "holdfast node fence node3"]).await;
+    former
+}
+
+async fn after_a_deletion_by_force_the_next_pod_waits(replicas: &mut Replicas) {
+    let former = forced(replicas, "forced", "pkill -STOP -f '^[^ ]*containerd-shim.*SANDBOX'").await;
+    assert!(is_reachable(&former.addresses[0]));
+    assert!(replicas.holdfast("node fence node3").expect(1).err.contains("is Ready"));
+    replicas.cluster.on(3, "pkill -CONT containerd-shim").expect(0);
+    assert_eq!(replicas.made_anew("forced-0", &former).await.node, "node1");
+}
+
+/// The Node also has a Pod that stays, and that has its address again after each restart.
+async fn a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted(replicas: &mut Replicas) {
+    const TAINT: &str = "taint node node3 node.kubernetes.io/out-of-service=off:NoSchedule";
+    replicas.cluster.apply(&[pod("resident", "lan", "node3")]);
+    let mut resident = replicas.started("resident").await;
+    for set in ["fenced", "tainted"] {
+        let former = forced(replicas, set, "ip link set eth0 down").await;
+        replicas.cluster.kube("wait --for=condition=Ready=Unknown --timeout=120s node/node3");
+        assert_eq!(replicas.attachments(set).await, std::slice::from_ref(&former));
+        replicas.cluster.cut_power(3);
+        if set == "fenced" {
+            until("the Node is fenced", async || replicas.holdfast("node fence node3").code == 0).await;
+        } else {
+            replicas.cluster.kube(TAINT);
+        }
+        until("the attachment has ended", async || !replicas.attachments(set).await.contains(&former)).await;
+        if set == "tainted" {
+            replicas.cluster.kube(&format!("{TAINT}-"));
+        }
+        replicas.cluster.power_on(3);
+        replicas.made_anew(&format!("{set}-0"), &former).await;
+        resident = replicas.made_anew("resident", &resident).await;
+        replicas.all_ready();
+    }
+}
+
+/// Two Nodes restart meanwhile. The second has lost containerd's state, so no DEL comes for its former sandboxes.
+async fn known_pods_come_back_while_the_group_is_away(replicas: &mut Replicas) {
+    let pods = [("kept", "node2"), ("wiped", "node3"), ("leaver", "node1")];
+    replicas.cluster.apply(&pods.map(|(name, node)| pod(name, "lan", node)));
+    let known = [("kept", replicas.started("kept").await), ("wiped", replicas.started("wiped").await)];
+    replicas.started("leaver").await;
+    let ready_since = "get node/node1 --output=jsonpath={.status.conditions[?(@.type==\"Ready\")].lastTransitionTime}";
+    let before = replicas.cluster.kube(ready_since);
+    replicas.kubectl(&["scale", "statefulset/holdfast", "--replicas=0"]).expect(0);
+    replicas
+        .kubectl(&["wait", "--for=delete", "--timeout=120s", "pod/holdfast-0", "pod/holdfast-1", "pod/holdfast-2"])
+        .expect(0);
+    let outage = tokio::time::sleep(Duration::from_mins(if long() { 5 } else { 0 }));
+
+    let cluster = &mut replicas.cluster;
+    cluster.apply(&[pod("newcomer", "lan", "node1")]);
+    cluster.kube("delete pod leaver --timeout=60s");
+    assert!(metric(1, "spooled_ends") > 0);
+    cluster.on(3, "touch /var/wipe").expect(0);
+    for node in [2, 3] {
+        cluster.cut_power(node);
+        cluster.power_on(node);
+    }
+    replicas.says("newcomer", &["replicas cannot be asked"]).await;
+    for (node, (_, former)) in (2..).zip(&known) {
+        until("the Pod is back", async || is_reachable(&former.addresses[0])).await;
+        assert!(metric(node, "adds_total{result=\"journal\"}") > 0);
+    }
+    outage.await;
+    assert_eq!(replicas.cluster.kube(ready_since), before);
+    replicas.cluster.kube("wait --for=condition=Ready --timeout=60s nodes --all");
+
+    replicas.kubectl(&["scale", "statefulset/holdfast", "--replicas=3"]).expect(0);
+    replicas.all_ready();
+    replicas.cluster.running("newcomer").await;
+    for (name, former) in &known {
+        replicas.made_anew(name, former).await;
+    }
+    until("each Node has one attachment", async || {
+        let recorded: Vec<String> = replicas.attachments("").await.into_iter().map(|it| it.node).collect();
+        let is_drained = |node| (metric(node, "attachments"), metric(node, "spooled_ends")) == (1, 0);
+        recorded == ["node1", "node2", "node3"] && NODES.into_iter().all(is_drained)
+    })
+    .await;
+    replicas.holdfast("check").expect(0);
+}
+
+async fn kills_of_agent_and_plugin_give_no_address_twice(replicas: &mut Replicas) {
+    // The main plugin runs during ADD and DEL. The kill comes up to 50 ms after its start.
+    const KILL: &str = "until grep -aqsE 'CNI_COMMAND=(ADD|DEL)' /proc/$(pgrep -nx bridge || echo none)/environ; do
+            ((SECONDS < 10))
+        done
+        sleep 0.0$((RANDOM % 5))$RANDOM
+        pkill -KILL -f '^[^ ]*holdfast(-ipam| agent)' || true";
+    let cluster = &replicas.cluster;
+    let ended: Vec<_> = (0..5).map(|number| pod(&format!("ended-{number}"), "lan", "node1")).collect();
+    cluster.apply(&ended);
+    until("they are attached", async || replicas.attachments("ended").await.len() == ended.len()).await;
+    let mut kills = 0;
+    for number in 0.. {
+        assert!(number < 30, "only {kills} kills met a call");
+        until("the agent runs", async || std::net::TcpStream::connect("10.88.1.1:7681").is_ok()).await;
+        std::thread::scope(|threads| {
+            let killer = threads.spawn(|| cluster.on(1, KILL).code == 0);
+            if number % 2 == 0 {
+                cluster.apply(&[pod(&format!("killed-{number}"), "lan", "node1")]);
+            } else {
+                cluster.kube(&format!("delete pod ended-{} --wait=false --ignore-not-found", number / 2));
+            }
+            kills += usize::from(killer.join().expect("it ends"));
+        });
+        if kills == 10 {
+            break;
+        }
+    }
+    let mut shown = BTreeSet::new();
+    for name in cluster.kube("get pods --output=name").lines().filter(|name| name.contains("killed")) {
+        assert!(shown.insert(cluster.running(name.trim_start_matches("pod/")).await), "{shown:?}");
+    }
+    until("the ledger has what runs", async || {
+        let all = replicas.attachments("").await;
+        all.len() == shown.len() && all.iter().all(|it| shown.contains(&it.addresses))
+    })
+    .await;
+}
