@@ -7,6 +7,7 @@ use axum::http::header::ACCEPT;
 use serde_json::{Value, json};
 
 use super::harness::{Harness, Kind, PATIENCE, PAUSE, egress, external_pool, name_of, node, pool, range, set};
+use crate::fixtures::Clock;
 
 /// The columns of an object as kubectl gets them, without its age. `-o wide` adds the second list.
 async fn columns(harness: &Harness, plural: &str, name: &str) -> [Vec<(String, Value)>; 2] {
@@ -135,5 +136,42 @@ async fn a_new_leader_does_not_tell_again_what_its_predecessor_told() {
     assert_eq!(types(&harness, "refused", "Accepted").await, ["Normal"]);
     harness.group.start_replica(first);
     harness.quiescent().await;
+    harness.end().await;
+}
+
+/// Waits until so many Warnings say that a StatefulSet waits. There must be no more.
+async fn warned(harness: &Harness, name: &str, times: usize) {
+    let deadline = Instant::now() + PATIENCE;
+    while types(harness, name, "Waiting").await.len() < times {
+        assert!(Instant::now() < deadline, "{name} does not get {times} Warnings");
+        tokio::time::sleep(PAUSE).await;
+    }
+    assert_eq!(types(harness, name, "Waiting").await, vec!["Warning"; times], "{name}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_warning_is_repeated_until_the_stateful_set_has_its_addresses() {
+    let Some(clock) = Clock::new() else { return };
+    let Some(harness) = Harness::with_clock(&clock, &["--recheck-period", "1s"]).await else { return };
+    let space = harness.namespace("reminders").await;
+    for (name, address) in [("met", "10.9.0.10"), ("waits", "10.9.0.20")] {
+        harness.api.create(Kind::IpPool, &pool(name, &[range(address, address)], "10.9.0.1", 24)).await;
+        harness.used(name, 0, 1).await;
+        harness.api.create(Kind::StatefulSet, &set(&space, name, 2, name)).await;
+        warned(&harness, name, 1).await;
+    }
+    // A wait counts from the last change of its reservation, so all changes come before the clock is set.
+    harness.ledger("all Pods", |rows| rows.ordinals.len() == 4).await;
+    clock.set("+10m");
+    warned(&harness, "met", 2).await;
+    warned(&harness, "waits", 2).await;
+
+    let ranges = json!({"spec": {"ipRanges": [range("10.9.0.10", "10.9.0.11")]}});
+    harness.api.patch(Kind::IpPool, "", "met", &ranges).await;
+    harness.event(Kind::StatefulSet, "met", "NoLongerWaiting").await;
+    clock.set("+30m");
+    // Warnings are repeated in the order of the names, so one about `met` would have come first.
+    warned(&harness, "waits", 3).await;
+    warned(&harness, "met", 2).await;
     harness.end().await;
 }

@@ -1,12 +1,13 @@
 //! Addresses of Pods whose objects are gone and whose containers may still run.
 
-use std::time::Instant;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::harness::{Harness, Kind, PATIENCE, PAUSE, node, pool, range, ready, run_of, set};
 use super::{Addresses, Kubelet};
-use crate::fixtures::{free_addresses, http_get};
+use crate::fixtures::{Clock, free_addresses, http_get};
 
 /// Changes the condition Ready of the Node to which all Pods are given, and waits until the ledger knows.
 async fn answers(harness: &Harness, status: &str) {
@@ -35,11 +36,32 @@ async fn metrics_count(at: &str, addresses: u32) {
     }
 }
 
-/// Deletes the last Pod of `first` by force and gives up its ordinal. A new StatefulSet `next` waits for the address.
-async fn give_up(harness: &Harness, space: &str, ordinal: u32, next: &str) {
+/// The StatefulSet `first` runs with all addresses of the pool `lost`, and its Node stops answering. Returns its
+/// Namespace.
+async fn four_pods_on_a_silent_node(harness: &Harness) -> String {
+    let space = harness.namespace("lost").await;
+    harness.api.create(Kind::Node, &node("node")).await;
+    harness.api.create(Kind::IpPool, &pool("lost", &[range("10.3.3.10", "10.3.3.13")], "10.3.3.1", 24)).await;
+    let mut first = set(&space, "first", 4, "lost");
+    first["metadata"]["annotations"] = json!({"holdfast.dev/when-scaled": "release"});
+    first["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 0.into();
+    harness.api.create(Kind::StatefulSet, &first).await;
+    harness.runs(&space, "first", 0..4).await;
+    harness.holds("lost", (&space, "first"), 0, &run_of("10.3.3.10", 4)).await;
+    answers(harness, "Unknown").await;
+    space
+}
+
+/// Deletes the last Pod of `first` by force and gives up its ordinal. Returns its address.
+async fn lose(harness: &Harness, space: &str, ordinal: u32) -> IpAddr {
     harness.api.delete_now(Kind::Pod, space, &format!("first-{ordinal}")).await;
     harness.scale(space, "first", ordinal).await;
-    let address = format!("10.3.3.{}", 10 + ordinal).parse().expect("an address");
+    format!("10.3.3.{}", 10 + ordinal).parse().expect("an address")
+}
+
+/// Loses the last Pod of `first`. A new StatefulSet `next` waits for the address.
+async fn give_up(harness: &Harness, space: &str, ordinal: u32, next: &str) {
+    let address = lose(harness, space, ordinal).await;
     harness.ledger("an address that is kept", |rows| rows.kept.contains(&address)).await;
     harness.api.create(Kind::StatefulSet, &set(space, next, 1, "lost")).await;
     let note = harness.event(Kind::StatefulSet, next, "Waiting").await;
@@ -53,17 +75,7 @@ async fn the_address_of_a_pod_that_may_still_run_is_kept() {
     let Some(mut harness) = Harness::start().await else { return };
     let metrics = serve_metrics(&mut harness).await;
     let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
-    let space = harness.namespace("lost").await;
-    harness.api.create(Kind::Node, &node("node")).await;
-    harness.api.create(Kind::IpPool, &pool("lost", &[range("10.3.3.10", "10.3.3.13")], "10.3.3.1", 24)).await;
-    let mut first = set(&space, "first", 4, "lost");
-    first["metadata"]["annotations"] = json!({"holdfast.dev/when-scaled": "release"});
-    first["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 0.into();
-    harness.api.create(Kind::StatefulSet, &first).await;
-    harness.runs(&space, "first", 0..4).await;
-    harness.holds("lost", (&space, "first"), 0, &run_of("10.3.3.10", 4)).await;
-
-    answers(&harness, "Unknown").await;
+    let space = four_pods_on_a_silent_node(&harness).await;
     give_up(&harness, &space, 3, "second").await;
     metrics_count(&metrics, 1).await;
     let status = harness.group.holdfast(&["status"]).expect(0).out;
@@ -102,5 +114,29 @@ async fn the_address_of_a_pod_that_may_still_run_is_kept() {
     metrics_count(&metrics, 0).await;
     let status = harness.group.holdfast(&["status"]).expect(0).out;
     assert!(!status.contains("kept for Pods"), "{status}");
+    harness.end().await;
+}
+
+/// The clock is set ten years ahead and back. A hold of a second ends after that second, and one of a day does not end
+/// (R19.6).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clock_ten_years_off_ends_no_hold_early_and_hangs_none() {
+    let Some(clock) = Clock::new() else { return };
+    let Some(harness) = Harness::with_clock(&clock, &[]).await else { return };
+    let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
+    let space = four_pods_on_a_silent_node(&harness).await;
+    harness.group.holdfast(&["settings", "set", "--lost-pod-age", "1d"]).expect(0);
+    let for_a_day = lose(&harness, &space, 3).await;
+    harness.ledger("an address that is kept", |rows| rows.kept.contains(&for_a_day)).await;
+
+    harness.group.holdfast(&["settings", "set", "--lost-pod-age", "1s"]).expect(0);
+    for (ordinal, offset) in [(2, "+10y"), (1, "-10y"), (0, "+0")] {
+        clock.set(offset);
+        let began = Instant::now();
+        let address = lose(&harness, &space, ordinal).await;
+        let rows = harness.ledger(&format!("{address} as free at {offset}"), |rows| !rows.is_taken(&address)).await;
+        assert!(began.elapsed() >= Duration::from_secs(1), "a second has not passed at {offset}");
+        assert!(rows.kept.contains(&for_a_day), "a day has not passed at {offset}");
+    }
     harness.end().await;
 }

@@ -196,6 +196,27 @@ async fn a_group_that_has_adopted_serves_on_while_a_definition_lacks_its_label()
     harness.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_working_bridge_stops_while_the_api_is_unfit_and_goes_on_by_itself() {
+    let Some(fixture) = Fixture::empty().await else { return };
+    let mut harness = fixture.start_group(&["--recheck-period", "1s"]);
+    harness.api.create(Kind::IpPool, &pool("unfit", &[range("10.79.0.10", "10.79.0.19")], "10.79.0.1", 24)).await;
+    harness.used("unfit", 0, 10).await;
+    let definition = crds::NAMES[0];
+    let unlabelled = Unlabelled::new(&harness, definition);
+    let note = harness.event(Kind::Namespace, "default", "Unfit").await;
+    assert!(note.contains(definition), "{note}");
+    harness.group.holdfast(&["grant", "vm", "--pool", "unfit"]).expect(0);
+    harness.bridge_in("unfit", "that it waits", |_| true).await;
+    let shown = harness.api.get(Kind::IpPool, "", "unfit").await.expect("is there");
+    assert_eq!(shown["status"]["usage"]["used"], 0, "nothing is written meanwhile");
+    drop(unlabelled);
+    harness.used("unfit", 1, 10).await;
+    let has_noticed = harness.log().iter().any(|line| line.contains("is no longer what the mode needs"));
+    assert!(has_noticed, "only a new leader has found the cause");
+    harness.end().await;
+}
+
 impl Harness {
     /// Sets the condition Ready of a Node and its time, and waits until the ledger knows the change.
     async fn says(&self, name: &str, status: &str, since: &str) -> Rows {
