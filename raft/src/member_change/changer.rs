@@ -22,6 +22,8 @@ use crate::types::{Member, NodeId, Raft};
 
 /// How long a change waits before it looks again whether the one before it is complete.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The pause before a replica that could not be reached is asked once more.
+const RECONNECT: Duration = Duration::from_millis(250);
 /// How long a member may take to answer, and to get what the log has when it is asked.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -287,7 +289,16 @@ impl MemberChanger {
 
     /// Asks the replica at an address who it is.
     async fn identify(&self, address: &str, deadline: Instant) -> Result<pb::IdentifyResponse, MemberError> {
-        self.inviter.identify_within(patience(deadline), address).await.or_else(refused)
+        let until = Instant::now() + patience(deadline);
+        let ask = || self.inviter.identify_within(until.saturating_duration_since(Instant::now()), address);
+        match ask().await {
+            // The replica was often started just now. Calls fail until the connection to its predecessor has closed.
+            Err(_) if Instant::now() + 2 * RECONNECT < until => {
+                tokio::time::sleep(RECONNECT).await;
+                ask().await.or_else(refused)
+            }
+            answer => answer.or_else(refused),
+        }
     }
 
     /// Waits until no other change is being made.
