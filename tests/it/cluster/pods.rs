@@ -55,7 +55,7 @@ async fn pods_get_their_addresses() {
     );
     assert!(failed.is_empty(), "{failed:?}");
     until("no attachment is left", async || replicas.attachments("").await.is_empty()).await;
-    until("no address is kept", async || {
+    until("no address is held", async || {
         let used = replicas.cluster.kube("get ippools --output=jsonpath={.items[*].status.usage.used}");
         used.split(' ').all(|used| used == "0")
     })
@@ -348,36 +348,24 @@ async fn known_pods_come_back_while_the_group_is_away(replicas: &mut Replicas) {
 }
 
 async fn kills_of_agent_and_plugin_give_no_address_twice(replicas: &mut Replicas) {
-    // The main plugin runs during ADD and DEL. The kill comes up to 50 ms after its start.
-    const KILL: &str = "until grep -aqsE 'CNI_COMMAND=(ADD|DEL)' /proc/$(pgrep -nx bridge || echo none)/environ; do
-            ((SECONDS < 10))
-        done
-        sleep 0.0$((RANDOM % 5))$RANDOM
-        pkill -KILL -f '^[^ ]*holdfast(-ipam| agent)' || true";
     let cluster = &replicas.cluster;
     let ended: Vec<_> = (0..5).map(|number| pod(&format!("ended-{number}"), "lan", "node1")).collect();
     cluster.apply(&ended);
     until("they are attached", async || replicas.attachments("ended").await.len() == ended.len()).await;
-    let mut kills = 0;
-    for number in 0.. {
-        assert!(number < 30, "only {kills} kills met a call");
+    cluster.on(1, "cp /run/settings/killer /opt/cni; mv /opt/cni/killer /opt/cni/bin/bridge").expect(0);
+    for (number, verb) in (0..5).flat_map(|number| [(number, "ADD"), (number, "DEL")]) {
         until("the agent runs", async || std::net::TcpStream::connect("10.88.1.1:7681").is_ok()).await;
-        std::thread::scope(|threads| {
-            let killer = threads.spawn(|| cluster.on(1, KILL).code == 0);
-            if number % 2 == 0 {
-                cluster.apply(&[pod(&format!("killed-{number}"), "lan", "node1")]);
-            } else {
-                cluster.kube(&format!("delete pod ended-{} --wait=false --ignore-not-found", number / 2));
-            }
-            kills += usize::from(killer.join().expect("it ends"));
-        });
-        if kills == 10 {
-            break;
+        cluster.on(1, &format!("touch /run/kill.{verb}")).expect(0);
+        if verb == "ADD" {
+            cluster.apply(&[pod(&format!("killed-{number}"), "lan", "node1")]);
+        } else {
+            cluster.kube(&format!("delete pod ended-{number} --wait=false"));
         }
+        until("the kill has met a call", async || cluster.on(1, "compgen -G '/run/kill.*'").code != 0).await;
     }
     let mut shown = BTreeSet::new();
-    for name in cluster.kube("get pods --output=name").lines().filter(|name| name.contains("killed")) {
-        assert!(shown.insert(cluster.running(name.trim_start_matches("pod/")).await), "{shown:?}");
+    for number in 0..5 {
+        assert!(shown.insert(cluster.running(&format!("killed-{number}")).await), "{shown:?}");
     }
     until("the ledger has what runs", async || {
         let all = replicas.attachments("").await;
