@@ -2,7 +2,7 @@
 //!
 //! `cargo bench --bench pods -- --pods 60 --runs 3`
 //!
-//! It also times the plugin's STATUS, and the attachments of simulated Nodes. It needs what the tests in a real cluster
+//! It also times single calls, and the attachments of simulated Nodes. It needs what the tests in a real cluster
 //! need, and the whole cluster shares the machine.
 
 #![allow(dead_code, unused_imports, reason = "the tests use all of it")]
@@ -41,7 +41,7 @@ struct Options {
     /// The size of the StatefulSet
     #[arg(long, default_value_t = 60)]
     pods: usize,
-    /// How often each plugin is measured
+    /// How often the StatefulSet is started with each plugin
     #[arg(long, default_value_t = 3)]
     runs: usize,
     /// How many Nodes are simulated
@@ -70,8 +70,10 @@ async fn main() {
         .expect(0);
     // whereabouts accepts no other type than its own name, so all three are called by that.
     cluster.on(1, "cd /opt/cni/bin; mkdir real; mv whereabouts real; ln timed whereabouts").expect(0);
-    time_status(cluster);
-    compare(cluster, &options).await;
+    time_calls(cluster).await;
+    if options.runs > 0 {
+        compare(cluster, &options).await;
+    }
     simulate(&replicas, options.nodes).await;
     println!("{DONE}");
 }
@@ -101,13 +103,25 @@ fn timed(cluster: &Cluster, command: &str) -> Vec<Duration> {
     noted.lines().map(|micros| Duration::from_micros(micros.parse().expect("a number"))).collect()
 }
 
-fn time_status(cluster: &Cluster) {
-    for plugin in ["host-local", "holdfast-ipam"] {
-        let (config, variables) = (json!({"cniVersion": "1.1.0", "name": "pods"}), "CNI_COMMAND=STATUS CNI_PATH=/");
-        let calls = format!("for _ in {{1..200}}; do {variables} /opt/cni/bin/timed <<< '{config}'; done");
-        cluster.on(1, &format!("echo {plugin} > /run/timed; {calls}")).expect(0);
-        println!("start and STATUS of {plugin}: {}", spread(timed(cluster, "STATUS")));
+/// One call after the other, on a Node that does nothing else. Each ADD is of another sandbox of one Pod.
+async fn time_calls(cluster: &Cluster) {
+    cluster.apply(&[pod("quiet", "lan", "node1")]);
+    cluster.running("quiet").await;
+    let uid = cluster.kube("get pod/quiet --output=jsonpath={.metadata.uid}");
+    for (plugin, ipam) in [("host-local", json!({"subnet": "10.91.0.0/16"})), ("holdfast-ipam", json!({}))] {
+        let config = json!({"cniVersion": "1.1.0", "name": "quiet", "ipam": ipam});
+        for command in ["STATUS", "ADD", "DEL"] {
+            let calls = format!(
+                "echo {plugin} > /run/timed
+                export CNI_COMMAND={command} CNI_PATH=/ CNI_IFNAME=net1 CNI_NETNS=$(ls /run/netns/* | head -n 1)
+                export CNI_ARGS='IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME=quiet;K8S_POD_UID={uid}'
+                for id in {{1..200}}; do CNI_CONTAINERID=$id /opt/cni/bin/timed <<< '{config}'; done"
+            );
+            cluster.on(1, &calls).expect(0);
+            println!("start and {command} of {plugin}: {}", spread(timed(cluster, command)));
+        }
     }
+    cluster.kube("delete pod/quiet");
 }
 
 async fn compare(cluster: &Cluster, options: &Options) {
