@@ -60,10 +60,10 @@ pub struct AgentArgs {
     /// The directory whose *.conflist files are installed, and followed when they change
     #[arg(long, env = "HOLDFAST_NETWORKS", value_name = "DIR")]
     networks: Option<PathBuf>,
-    /// Where the container runtime looks for plugins
+    /// Where the container runtime looks for plugins, for --install and --uninstall
     #[arg(long, env = "HOLDFAST_CNI_BIN_DIR", value_name = "DIR", default_value = "/opt/cni/bin")]
     cni_bin_dir: PathBuf,
-    /// Where the container runtime looks for networks
+    /// Where the container runtime looks for networks, for --install and --uninstall
     #[arg(long, env = "HOLDFAST_CNI_CONF_DIR", value_name = "DIR", default_value = "/etc/cni/net.d")]
     cni_conf_dir: PathBuf,
     /// Serve /metrics, /livez and /readyz here
@@ -95,6 +95,9 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         task: match (args.uninstall, args.install) {
             (true, _) => Task::Uninstall,
             (false, true) => Task::Install,
+            (false, false) if args.networks.is_some() => {
+                return Err(Failure::Usage("networks: nothing is installed without --install: add that".to_owned()));
+            }
             (false, false) => Task::Leave,
         },
         plugins: std::env::current_exe()?.with_file_name(""),

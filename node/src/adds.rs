@@ -93,7 +93,10 @@ impl Adds {
             }
         };
         let answer = timeout(self.wait, asking).await;
-        answer.unwrap_or_else(|_| Err(Code::TryAgainLater.because(self.refusal().unwrap_or(last))))
+        answer.unwrap_or_else(|_| {
+            let refusal = self.refusal().map(|why| format!(" (the agent was last told: {why})")).unwrap_or_default();
+            Err(Code::TryAgainLater.because(format!("{last}{refusal}")))
+        })
     }
 
     /// Asks the group once. If that is away or slow, the journal answers where it may.
@@ -114,8 +117,8 @@ impl Adds {
     }
 
     /// Why the group refuses this agent, if it does. The ledger may have ended its attachments then.
-    fn refusal(&self) -> Option<Undone> {
-        std::fs::read_to_string(self.journal.directory.refusal()).ok().map(Undone::Refused)
+    fn refusal(&self) -> Option<String> {
+        std::fs::read_to_string(self.journal.directory.refusal()).ok()
     }
 
     fn refuse_ended(&self, add: &Add) -> Result<(), Error> {

@@ -220,11 +220,7 @@ fn of_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanat
     let (_, uid) = ledger.recorded(&ObjectId::Pod(namespace.clone(), name.clone()))?;
     let mut addresses: BTreeSet<_> = ledger.addresses_of_pod(namespace, name, &uid).into_iter().collect();
     // A bound Pod holds the addresses of its other interfaces itself.
-    for (address, row) in ledger.held_by_pod(namespace, name) {
-        if matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == uid) {
-            addresses.insert(address);
-        }
-    }
+    addresses.extend(ledger.granted_to_pod(namespace, name, &uid));
     let addresses = views::all_held(ledger, addresses);
     let bound = ledger.bound_to(namespace, name).and_then(|(id, held)| Some((id, *held.keys().next()?)));
     let holds = holds(&addresses);

@@ -15,7 +15,6 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::files::{CredentialError, CredentialFiles, Pem, PemText};
 use super::identity::Identity;
-use crate::connection;
 
 /// The protocol of gRPC, as TLS names it.
 const HTTP2: &[u8] = b"h2";
@@ -75,13 +74,8 @@ impl Credentials {
         self.current().pem.expires
     }
 
-    /// Opens a connection to `host:port`, whose certificate must be of a trusted authority and name the host. If a group
-    /// is given, the certificate must name that, too.
-    pub async fn connect(&self, address: &str, group: Option<&str>) -> io::Result<client::TlsStream<TcpStream>> {
-        self.secure(connection::open(address).await?, address, group).await
-    }
-
-    /// Begins TLS on a connection to `host:port`, under the same conditions.
+    /// Begins TLS on a connection to `host:port`, whose certificate must be of a trusted authority and name the host. If
+    /// a group is given, the certificate must name that, too.
     pub async fn secure<S>(&self, stream: S, address: &str, group: Option<&str>) -> io::Result<client::TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,

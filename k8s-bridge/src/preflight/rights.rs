@@ -35,11 +35,11 @@ pub async fn check(client: &Client, mode: Mode) -> Finding {
     let unnamed = missing.len().saturating_sub(NAMED_MAX);
     let rest = (unnamed > 0).then(|| format!("and {unnamed} more rights"));
     let named: Vec<String> = missing.into_iter().take(NAMED_MAX).chain(rest).collect();
-    let (file, base) = match mode {
-        Mode::Standalone => ("deploy/standalone/rbac.yaml", "deploy"),
-        Mode::Antrea => ("deploy/antrea/rbac.yaml", "deploy/antrea"),
+    let file = match mode {
+        Mode::Standalone => "deploy/standalone/rbac.yaml",
+        Mode::Antrea => "deploy/antrea/rbac.yaml",
     };
-    let todo = format!("kubectl apply --server-side -k {base}, or grant this account what {file} has");
+    let todo = format!("apply the directory of your installation with kubectl, or grant this account what {file} has");
     Finding::unfit(about, format!("are not enough: it may not {}", named.join(", ")), todo)
 }
 

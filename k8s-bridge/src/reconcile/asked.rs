@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, PodOwner};
-use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Name, Source};
 use jiff::Timestamp;
 
@@ -96,8 +95,7 @@ impl<L: Ledger> Reconciler<L> {
         if key.kind != Kind::Pod {
             return false;
         }
-        let held = self.ledger.read(|ledger| ledger.held_by_pod(&key.namespace, &key.name));
-        held.iter().any(|(_, row)| matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid))
+        self.ledger.read(|ledger| !ledger.granted_to_pod(&key.namespace, &key.name, uid).is_empty())
     }
 
     /// Whether a Pod names its addresses itself, and its ordinal has others. It was made from a newer template than the

@@ -104,6 +104,7 @@ impl<'a> Jwt<'a> {
     }
 }
 
-fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
+/// Reads the header or the claims of a token.
+pub(super) fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }

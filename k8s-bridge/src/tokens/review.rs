@@ -5,8 +5,6 @@ use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use kube::api::PostParams;
@@ -15,6 +13,7 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::jwt::decode;
 use super::user::{AUDIENCE, TokenUser};
 use crate::requests::answered;
 
@@ -124,8 +123,7 @@ fn expiry(token: &str) -> Option<Timestamp> {
     struct Claims {
         exp: i64,
     }
-    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
-    Timestamp::from_second(serde_json::from_slice::<Claims>(&claims).ok()?.exp).ok()
+    Timestamp::from_second(decode::<Claims>(token.split('.').nth(1)?)?.exp).ok()
 }
 
 #[cfg(test)]
@@ -133,6 +131,8 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use base64::Engine;
+    use base64::prelude::BASE64_URL_SAFE_NO_PAD;
     use http::{Request, Response};
     use kube::client::Body;
     use serde_json::{Value, json};

@@ -112,7 +112,8 @@ impl AgentService {
         let term = self.node.leads_now().ok_or_else(|| unavailable("this replica does not lead", None))?;
         let uid = self.node.read(|ledger| ledger.tables().nodes().get(&agent.node).map(|row| row.uid.clone()));
         if caller.node_uid.as_deref().zip(uid).is_some_and(|(of_token, uid)| *of_token != *uid) {
-            return Err(refused(&format!("the token is of a former Node named {}", agent.node)));
+            let why = format!("the token is of a former Node named {}: delete this agent's Pod", agent.node);
+            return Err(refused(&why));
         }
         Ok(Call { caller, agent, term, deadline: deadline(request.metadata()), pods })
     }
@@ -149,7 +150,8 @@ impl AgentService {
         }
         if !self.heard.hear(call.term, &call.agent, recorded.map(|(_, same_boot)| same_boot), Instant::now()) {
             let seconds = heard::SILENCE.as_secs();
-            return Err(refused(&format!("another agent of Node {node} has not been silent for {seconds} s")));
+            let todo = "if this lasts, give each machine a Node name of its own";
+            return Err(refused(&format!("another agent of Node {node} has not been silent for {seconds} s: {todo}")));
         }
         if is_news { self.apply(call, [put]).await } else { Ok(()) }
     }

@@ -122,7 +122,7 @@ impl Ledger {
     }
 
     /// The addresses that a Pod of this name holds outside reservations, ascending.
-    pub fn held_by_pod(&self, namespace: &Name, name: &Name) -> Vec<(IpAddr, GrantRow)> {
+    pub(super) fn held_by_pod(&self, namespace: &Name, name: &Name) -> Vec<(IpAddr, GrantRow)> {
         self.held_by(&OwnerKey::Pod(namespace.clone(), name.clone()))
     }
 

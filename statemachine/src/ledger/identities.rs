@@ -46,6 +46,11 @@ impl Ledger {
         if let Some((id, ordinal)) = self.holders().bound_by_uid(uid) {
             return Family::ALL.iter().filter_map(|family| self.used_by_pod(id, *ordinal, *family)).collect();
         }
+        self.granted_to_pod(namespace, name, uid)
+    }
+
+    /// The addresses that the Pod of this name and UID holds outside reservations, ascending.
+    pub fn granted_to_pod(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
         let own = |(_, row): &(IpAddr, GrantRow)| matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid);
         self.held_by_pod(namespace, name).into_iter().filter(own).map(|(address, _)| address).collect()
     }

@@ -7,7 +7,7 @@ use super::Ledger;
 use super::refusals::{malformed, unknown};
 use crate::change::{Cause, Event};
 use crate::command::{Fence, Kubelet, LosePod};
-use crate::holder::{Holder, PodRef};
+use crate::holder::PodRef;
 use crate::mode::Mode;
 use crate::outcome::{Outcome, Rejection};
 use crate::row::{CoolingRow, LostPod, LostRow, NodeRow};
@@ -26,9 +26,7 @@ impl Ledger {
         let until = since.saturating_add(self.tables().settings().lost_pod_age);
         let mut addresses = self.addresses_of_pod(&namespace, &name, &uid);
         // A bound Pod can hold addresses outside its reservation, too: R16.24, R21.12.
-        let is_own = |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.uid == uid);
-        let held = self.held_by_pod(&namespace, &name);
-        addresses.extend(held.iter().filter(|(_, row)| is_own(&row.holder)).map(|(address, _)| *address));
+        addresses.extend(self.granted_to_pod(&namespace, &name, &uid));
         addresses.sort_unstable();
         addresses.dedup();
         let pod = PodRef { namespace, name, uid, container_id: None, interface: None };

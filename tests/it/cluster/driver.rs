@@ -221,7 +221,9 @@ async fn kills_at_random_points(runtime: &mut Runtime) {
     runtime.del(0, "timed");
     let usual = began.elapsed() / 2;
     let (mut running, mut broken) = (BTreeMap::<usize, (String, String)>::new(), 0);
+    let mut most = 0;
     for round in 0..200 {
+        most = most.max(running.len());
         let pod = random.random_range(0..PODS);
         let (verb, container) = running.remove(&pod).map_or(("ADD", format!("c{round}")), |(it, _)| ("DEL", it));
         let call = runtime.call(verb, pod, &container, "");
@@ -254,6 +256,7 @@ async fn kills_at_random_points(runtime: &mut Runtime) {
         runtime.settles_at(&running.values().map(|(container, it)| (&**container, &**it)).collect::<Vec<_>>()).await;
     }
     println!("200 kills, of which {broken} broke their call");
+    assert!(broken > 0 && most > 1, "the kills showed nothing: at most {most} sandboxes ran at once");
     for (pod, (container, _)) in running {
         runtime.del(pod, &container);
     }

@@ -29,10 +29,11 @@ async fn pods_get_their_addresses() {
     replicas.cluster.apply(&[pool("six", "fd88::100:0", "fd88::100:ff", "fd88::1/64")]);
     replicas.cluster.kube("delete statefulset/db");
     let wanted = std::env::var("HOLDFAST_CASES").unwrap_or_default();
-    let mut failed = Vec::new();
+    let (mut ran, mut failed) = (0, Vec::new());
     macro_rules! cases {
         ($($case:ident,)*) => { $(
             if failed.len() < 2 && wanted.split(',').any(|word| stringify!($case).contains(word)) {
+                ran += 1;
                 let began = Instant::now();
                 let passed = AssertUnwindSafe(Box::pin($case(&mut replicas))).catch_unwind().await.is_ok();
                 println!("{} passed: {passed}, in {:.0?}", stringify!($case), began.elapsed());
@@ -53,6 +54,7 @@ async fn pods_get_their_addresses() {
         known_pods_come_back_while_the_group_is_away,
         kills_of_agent_and_plugin_give_no_address_twice,
     );
+    assert!(ran > 0, "no case is named like {wanted}");
     assert!(failed.is_empty(), "{failed:?}");
     until("no attachment is left", async || replicas.attachments("").await.is_empty()).await;
     until("no address is held", async || {

@@ -100,14 +100,14 @@ fn the_chart_makes_the_same_objects() {
 fn the_chart_has_agents_for_second_networks_with_their_own_values() {
     let Some(_control_plane) = control_plane() else { return };
     let values = [
-        "--set=agent.enabled=true,agent.cniBinDir=/cni,agent.networks.lan=text",
+        "--set=agent.enabled=true,agent.cniBinDir=/cni,agent.networks.lan\\.conflist=text",
         "--set=roles.node.users[0]=alice,pod.nodeSelector.disk=fast",
     ];
     let made = by_helm("other", &values);
     let object = |kind: &str, name: &str| made[&(kind.to_owned(), name.to_owned())].clone();
     assert!(object("StatefulSet", "holdfast")["spec"]["template"]["spec"]["hostNetwork"].is_null());
     assert_eq!(object("Service", "replica-2")["metadata"]["namespace"], "other");
-    assert_eq!(object("ConfigMap", "holdfast-networks")["data"], json!({"lan": "text"}));
+    assert_eq!(object("ConfigMap", "holdfast-networks")["data"], json!({"lan.conflist": "text"}));
     let roles = object("ConfigMap", "holdfast-roles").to_string();
     assert!(roles.contains("alice") && roles.contains("system:serviceaccount:other:holdfast-agent"), "{roles}");
     let agents = object("DaemonSet", "holdfast-agent");

@@ -97,7 +97,9 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
     assert!(may(&channels["nobody"], "/grpc.health.v1.Health/Check").await);
     // A replica of another group may have a certificate of the same authority.
     let own = credentials(&secured.directory("replicas"), true);
-    let refused = own.connect(&secured.group.endpoints[0], Some("others")).await.expect_err("it is of this group");
+    let address = &secured.group.endpoints[0];
+    let stream = holdfast_api::connection::open(address).await.expect("it listens");
+    let refused = own.secure(stream, address, Some("others")).await.expect_err("it is of this group");
     assert!(refused.to_string().contains("names the groups [holdfast:replicas], and not others"), "{refused}");
 }
 

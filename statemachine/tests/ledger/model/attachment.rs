@@ -194,6 +194,10 @@ impl Model {
             }
         }
         let PodRef { namespace, name, uid, .. } = attach.pod.clone();
+        // R21.23
+        if !lacking.is_empty() && self.held_by_pod(&namespace, &name).len() >= 32 {
+            return Err(malformed("interface"));
+        }
         let (interface, namespace_labels) = (Some(attach.id.interface.clone()), attach.namespace_labels.clone());
         let pod = PodOwner { namespace, name, uid, interface, namespace_labels, ..PodOwner::default() };
         let holder = Holder::Pod { pod: pod_ref(&pod), source: source.clone() };

@@ -13,6 +13,7 @@ use crate::machine::Machine;
 on_both!(
     the_next_pod_waits_for_the_former_one,
     a_node_has_one_agent,
+    a_pod_has_a_limited_number_of_addresses,
     attachments_end_with_their_agent,
     a_new_agent_takes_over_what_has_not_ended,
     malformed_commands_of_agents,
@@ -380,9 +381,8 @@ fn a_node_has_a_limited_number_of_attachments() {
 }
 
 /// R21.23
-#[test]
-fn a_pod_has_a_limited_number_of_addresses() {
-    let mut fixture = fixture::<Ledger>();
+fn a_pod_has_a_limited_number_of_addresses<M: Machine>() {
+    let mut fixture = fixture::<M>();
     fixture.pool(pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.99"]));
     for n in 0..32 {
         assert_eq!(fixture.attach(&on_interface(&single(), &format!("net{n}"))), format!("10.0.0.{}/24", 11 + n));

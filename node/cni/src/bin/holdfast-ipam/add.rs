@@ -20,8 +20,9 @@ pub fn add(call: &Call, ipam: Ipam, directory: &Directory) -> Result<Value, Erro
         dns.add(&std::fs::read_to_string(&file).map_err(unread)?);
     }
     let addresses = ask(directory, &request(call, pools)?).map_err(|error| {
-        let socket = directory.socket();
-        Code::TryAgainLater.because(format!("Holdfast's agent does not answer at {}: {error}", socket.display()))
+        let (socket, todo) = (directory.socket(), "see whether the Pod of holdfast-agent runs on this Node");
+        Code::TryAgainLater
+            .because(format!("Holdfast's agent does not answer at {}: {error}: {todo}", socket.display()))
     })??;
     // Pods of one network can have different families, and a main plugin fails at a route without a next hop.
     routes.retain(|route| addresses.iter().any(|it| it.gateway.is_ipv4() == route.dst.addr().is_ipv4()));
