@@ -9,6 +9,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Selector;
 use holdfast_statemachine::row::{CreationKey, Policy};
 use holdfast_statemachine::scheduler::{AddressInput, NodeInput, Scheduler};
+use holdfast_statemachine::session::Life;
 
 const LARGE_NODES: usize = 10_000;
 const LARGE_EGRESSES: u32 = 100_000;
@@ -16,7 +17,8 @@ const LOST: [&str; 4] = ["node-11", "node-2222", "node-5003", "node-9999"];
 const LOST_LOAD: u32 = 250;
 
 fn node(ready: bool, capacity: u32) -> NodeInput {
-    NodeInput { labels: [].into(), ready, drained: false, capacity: Some(capacity) }
+    let life = if ready { Life::Live } else { Life::NotReady };
+    NodeInput { labels: [].into(), life, drained: false, capacity: Some(capacity) }
 }
 
 fn ip(i: u32) -> IpAddr {

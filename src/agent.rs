@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, value_parser};
 use holdfast_api::Access;
 use holdfast_api::connection::{Connect, Hosts};
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_bridge::translate::duration;
-use holdfast_node::{Installation, Options, Replicas, Task};
+use holdfast_node::{GatewayOptions, Installation, Options, Replicas, Task};
+use ipnet::IpNet;
 use tracing::info;
 
 use crate::failure::Failure;
@@ -21,10 +22,11 @@ use crate::serve::Signals;
 #[command(after_help = "Example: holdfast agent --node-name node1 --endpoints 127.0.0.1:7601")]
 pub struct AgentArgs {
     /// The name of this Node
-    #[arg(long, env = "HOLDFAST_NODE_NAME", value_name = "NAME")]
-    node_name: String,
+    #[arg(long, env = "HOLDFAST_NODE_NAME", value_name = "NAME", required_unless_present = "cleanup")]
+    node_name: Option<String>,
     /// All replicas, because only the leader answers
-    #[arg(long, env = "HOLDFAST_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
+    #[arg(long, env = "HOLDFAST_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(required_unless_present = "cleanup")]
     endpoints: Vec<String>,
     /// Reach these hosts at these addresses, without DNS
     #[arg(long, env = "HOLDFAST_RESOLVE", value_name = "NAME=IP,...")]
@@ -75,6 +77,92 @@ pub struct AgentArgs {
     /// What is logged: error, warn, info, debug or trace
     #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
     log_level: String,
+    #[command(flatten)]
+    gateway: GatewayArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Egress gateway")]
+struct GatewayArgs {
+    /// Carry Egress addresses, and send the traffic of selected Pods to them
+    #[arg(long, env = "HOLDFAST_AGENT_GATEWAY")]
+    egress_gateway: bool,
+    /// Remove the gateway's tables, rules, routes, addresses and tunnel from this Node, and exit
+    #[arg(long)]
+    cleanup: bool,
+    /// The interface of Egress addresses that lie in no interface's subnet
+    #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
+    egress_interface: Option<String>,
+    /// Leave traffic to these networks alone, like that to Pods, Services and Nodes
+    #[arg(long, env = "HOLDFAST_EGRESS_EXCEPT", value_name = "CIDR,...", value_delimiter = ',')]
+    #[arg(requires = "egress_gateway")]
+    egress_except: Vec<IpNet>,
+    /// What happens to the outbound traffic of a Pod that the leader has not named yet
+    #[arg(long, env = "HOLDFAST_UNKNOWN_PODS", value_name = "FATE", default_value = "pass")]
+    #[arg(value_parser = ["pass", "drop"], requires = "egress_gateway")]
+    unknown_pods: String,
+    /// What happens to this Node's addresses while no leader answers; with keep, two Nodes of a split LAN may have one
+    #[arg(long, env = "HOLDFAST_LEASE_WITHOUT_QUORUM", value_name = "FATE", default_value = "drop")]
+    #[arg(value_parser = ["drop", "keep"], requires = "egress_gateway")]
+    lease_without_quorum: String,
+    /// The lease that a stopped agent leaves to its successor, up to 10m; with 0s it gives its addresses up
+    #[arg(long, env = "HOLDFAST_RESTART_LEASE", value_name = "DURATION", default_value = "60s")]
+    #[arg(value_parser = restart_lease, requires = "egress_gateway")]
+    restart_lease: Duration,
+    /// The UDP port of the tunnel, the same on all Nodes
+    #[arg(long, env = "HOLDFAST_TUNNEL_PORT", value_name = "PORT", default_value_t = 8479)]
+    #[arg(value_parser = value_parser!(u16).range(1..), requires = "egress_gateway")]
+    tunnel_port: u16,
+    /// The VXLAN network identifier of the tunnel, the same on all Nodes
+    #[arg(long, env = "HOLDFAST_TUNNEL_VNI", value_name = "VNI", default_value_t = 7600)]
+    #[arg(value_parser = value_parser!(u32).range(1..1 << 24), requires = "egress_gateway")]
+    tunnel_vni: u32,
+    /// The bits of a packet's mark that the agent uses: 3 to 8, side by side
+    #[arg(long, env = "HOLDFAST_MARK_MASK", value_name = "HEX", default_value = "0x7f")]
+    #[arg(value_parser = mark_mask, requires = "egress_gateway")]
+    mark_mask: u32,
+    /// The first of the agent's routing tables, which are at most as many as its marks
+    #[arg(long, env = "HOLDFAST_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 7600)]
+    #[arg(value_parser = value_parser!(u32).range(256..1 << 31), requires = "egress_gateway")]
+    route_table: u32,
+    /// The priority of the agent's routing rules
+    #[arg(long, env = "HOLDFAST_RULE_PRIORITY", value_name = "NUMBER", default_value_t = 76)]
+    #[arg(value_parser = value_parser!(u32).range(1..32_766), requires = "egress_gateway")]
+    rule_priority: u32,
+    /// The priority at which packets are judged before routing; it must be after DNAT, which has -100
+    #[arg(long, env = "HOLDFAST_HOOK_PRIORITY", value_name = "NUMBER", default_value_t = -90, allow_negative_numbers = true)]
+    #[arg(value_parser = value_parser!(i32).range(-99..), requires = "egress_gateway")]
+    hook_priority: i32,
+}
+
+impl GatewayArgs {
+    fn options(self) -> Option<GatewayOptions> {
+        self.egress_gateway.then_some(GatewayOptions {
+            interface: self.egress_interface,
+            except: self.egress_except,
+            drops_unknown_pods: self.unknown_pods == "drop",
+            keeps_without_quorum: self.lease_without_quorum == "keep",
+            restart_lease: self.restart_lease,
+            tunnel_port: self.tunnel_port,
+            tunnel_vni: self.tunnel_vni,
+            mark_mask: self.mark_mask,
+            route_table: self.route_table,
+            rule_priority: self.rule_priority,
+            hook_priority: self.hook_priority,
+        })
+    }
+}
+
+fn restart_lease(text: &str) -> Result<Duration, &'static str> {
+    let allowed = duration::parse(text).map(Duration::from_millis).filter(|it| *it <= holdfast::server::LEASE_MAX);
+    allowed.ok_or("a duration from 0s to 10m is allowed")
+}
+
+fn mark_mask(text: &str) -> Result<u32, &'static str> {
+    let mask = text.strip_prefix("0x").and_then(|digits| u32::from_str_radix(digits, 16).ok());
+    let is_run = |mask: &u32| mask.leading_zeros() + mask.count_ones() + mask.trailing_zeros() == u32::BITS;
+    let allowed = mask.filter(is_run).filter(|mask| (3..=8).contains(&mask.count_ones()));
+    allowed.ok_or("3 to 8 bits side by side are allowed, such as 0x7f or 0x3c00")
 }
 
 fn add_wait(text: &str) -> Result<Duration, &'static str> {
@@ -85,6 +173,10 @@ fn add_wait(text: &str) -> Result<Duration, &'static str> {
 /// Runs the agent until a signal stops it, or until it cannot go on.
 pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     logging::start(args.log_format, &args.log_level)?;
+    if args.gateway.cleanup {
+        return Ok(holdfast_node::cleanup(&args.run_dir)?);
+    }
+    let node = args.node_name.expect("it is required without --cleanup");
     let mut signals = Signals::listen()?;
     let own = args.client_certificate.zip(args.client_key).map(|(certificate, key)| KeyPairFiles { certificate, key });
     let read = args.certificate_authority.map(|authorities| Credentials::read(CredentialFiles { authorities, own }));
@@ -105,19 +197,22 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         bin_dir: args.cni_bin_dir,
         conf_dir: args.cni_conf_dir,
     };
-    info!(node = args.node_name, version = env!("CARGO_PKG_VERSION"), "started");
+    info!(node, version = env!("CARGO_PKG_VERSION"), "started");
     let options = Options {
-        node: args.node_name,
+        node,
         replicas: Replicas { endpoints: args.endpoints, access, token_file: args.token_file },
         data_dir: args.agent_dir,
         run_dir: args.run_dir,
         add_wait: args.add_wait,
         installation,
+        gateway: args.gateway.options(),
         metrics_listen: args.metrics_listen,
     };
-    tokio::select! {
-        ended = holdfast_node::run(options) => ended?,
-        name = signals.next() => info!(signal = name, "stopped"),
-    }
+    let stop = async {
+        let signal = signals.next().await;
+        info!(signal, "stopping");
+    };
+    holdfast_node::run(options, stop).await?;
+    info!("stopped");
     Ok(())
 }

@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::{Args, ValueEnum};
+use holdfast::server::{GatewayOptions, LEASE_MAX};
 use holdfast::wire::{self, Wire};
 use holdfast_api::connection::{Connect, Hosts};
 use holdfast_api::tls::KeyPairFiles;
 use holdfast_bridge::session::Options;
 use holdfast_raft::{Error, NodeConfig};
 use holdfast_statemachine::row::Policy;
+use holdfast_statemachine::session::Liveness;
 use serde::Deserialize;
 
+use crate::archive;
 use crate::failure::Failure;
 use crate::logging;
 use crate::security::SecurityConfig;
@@ -91,6 +94,9 @@ pub struct Flags {
     /// Where to serve /metrics, /livez and /readyz?verbose over HTTP [default: nowhere]
     #[arg(long, env = "HOLDFAST_METRICS_LISTEN", value_name = "HOST:PORT")]
     metrics_listen: Option<String>,
+    /// Send traces to this collector, by OTLP over gRPC in plain text [default: no traces]
+    #[arg(long, env = "HOLDFAST_OTLP_ENDPOINT", value_name = "HOST:PORT")]
+    otlp_endpoint: Option<String>,
     /// Follow the Kubernetes API, without or beside Antrea [default mode: standalone]
     #[arg(
         long,
@@ -116,6 +122,15 @@ pub struct Flags {
     /// 1m [default: 1m]
     #[arg(long, env = "HOLDFAST_RECHECK_PERIOD", value_name = "DURATION", help_heading = "Kubernetes")]
     recheck_period: Option<String>,
+    /// Let the agents of Nodes carry Egress addresses and their traffic [default: off]
+    #[arg(long, env = "HOLDFAST_EGRESS_GATEWAY", value_enum, value_name = "SETTING", help_heading = "Egress gateway")]
+    egress_gateway: Option<Gateway>,
+    /// How long a Node carries its addresses after a heartbeat. It must outlast two elections [default: 3s]
+    #[arg(long, env = "HOLDFAST_EGRESS_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
+    egress_lease: Option<String>,
+    /// If this share of the agents falls silent at once, and at least two, their placements stay [default: 50]
+    #[arg(long, env = "HOLDFAST_EGRESS_VANISH_SHARE", value_name = "PERCENT", help_heading = "Egress gateway")]
+    egress_vanish_share: Option<usize>,
     /// What is logged: error, warn, info, debug, trace, or directives [default: info,openraft=off]
     #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL")]
     log_level: Option<String>,
@@ -147,15 +162,31 @@ pub struct Flags {
     /// The time between heartbeats. It should be longer than a round trip between the replicas [default: 200ms]
     #[arg(long, env = "HOLDFAST_HEARTBEAT", value_name = "DURATION", help_heading = "Clocks")]
     heartbeat: Option<String>,
-    /// The shortest silence after which a replica stands for election [default: 1500ms]
+    /// The shortest silence after which a replica stands for election [default: 1s]
     #[arg(long, env = "HOLDFAST_ELECTION_MIN", value_name = "DURATION", help_heading = "Clocks")]
     election_min: Option<String>,
-    /// The longest silence after which a replica stands for election [default: 2500ms]
+    /// The longest silence after which a replica stands for election [default: 1400ms]
     #[arg(long, env = "HOLDFAST_ELECTION_MAX", value_name = "DURATION", help_heading = "Clocks")]
     election_max: Option<String>,
     /// How often the ledger's files are read back and compared with what was written [default: 60m]
     #[arg(long, env = "HOLDFAST_FILE_CHECK", value_name = "DURATION", help_heading = "Clocks")]
     file_check: Option<String>,
+    /// How often the ledger's invariants are checked, and the leader compares the rows of all members [default: 60m]
+    #[arg(long, env = "HOLDFAST_ROW_CHECK", value_name = "DURATION", help_heading = "Clocks")]
+    row_check: Option<String>,
+    /// The leader copies every snapshot to this directory, or to `s3://BUCKET/PREFIX` [default: nowhere]
+    #[arg(long, env = "HOLDFAST_ARCHIVE", value_name = "LOCATION", help_heading = "Archive")]
+    archive: Option<String>,
+    /// It also copies the new entries of the log every second
+    #[arg(long, env = "HOLDFAST_ARCHIVE_LOG", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", help_heading = "Archive")]
+    archive_log: Option<bool>,
+    /// Take a snapshot when the archive's newest one is this old [default: 60m]
+    #[arg(long, env = "HOLDFAST_ARCHIVE_PERIOD", value_name = "DURATION", help_heading = "Archive")]
+    archive_period: Option<String>,
+    /// Snapshots that stay in the archive [default: 24]
+    #[arg(long, env = "HOLDFAST_ARCHIVE_KEEP", value_name = "COUNT", help_heading = "Archive")]
+    archive_keep: Option<usize>,
 }
 
 /// Who else writes pools and Egresses.
@@ -175,6 +206,18 @@ impl From<Mode> for holdfast_bridge::session::Mode {
             Mode::Antrea => holdfast_bridge::session::Mode::Antrea,
         }
     }
+}
+
+/// Which Nodes carry Egress addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+enum Gateway {
+    /// Placements are only decided
+    Off,
+    /// Every Node whose agent has a session carries, whatever its kubelet says
+    On,
+    /// A Node also has to be ready
+    ReadyNodes,
 }
 
 /// Settings that flags give to a group when it is formed.
@@ -201,10 +244,16 @@ pub struct Config {
     pub log_level: String,
     /// The bridge to the Kubernetes API, if there is to be one.
     pub kubernetes: Option<Options>,
+    /// The Egress gateway, if there is to be one.
+    pub gateway: Option<GatewayOptions>,
     /// Where metrics and health are served over HTTP, if anywhere.
     pub metrics_listen: Option<String>,
+    /// Where traces are sent, if anywhere.
+    pub otlp_endpoint: Option<String>,
     /// TLS and roles. `None`: plain text.
     pub security: Option<SecurityConfig>,
+    /// The archive, if there is to be one.
+    pub archive: Option<archive::Options>,
 }
 
 impl Config {
@@ -271,9 +320,11 @@ impl Flags {
             name data_dir listen advertise initial_members resolve cluster_token policy default_capacity
             cert_file key_file trusted_ca_file replica_organization roles_file plaintext
             log_format log_level metrics_listen kubernetes node_grace node_stable status_rate recheck_period
+            egress_gateway egress_lease egress_vanish_share
             entry_commands entry_bytes waiting_commands waiting_bytes
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
-            heartbeat election_min election_max file_check
+            row_check archive archive_log archive_period archive_keep
+            heartbeat election_min election_max file_check otlp_endpoint
         }
     }
 
@@ -302,10 +353,25 @@ impl Flags {
         let log_format = self.log_format.unwrap_or_default();
         let log_level = self.log_level.clone().unwrap_or_else(|| "info,openraft=off".to_owned());
         let metrics_listen = self.metrics_listen.clone().map(|at| address("metrics-listen", at)).transpose()?;
+        let otlp_endpoint = self.otlp_endpoint.clone().map(|at| address("otlp-endpoint", at)).transpose()?;
         let kubernetes = self.bridge()?;
         let security = self.security(&listen)?;
-        self.bounds(&mut node)?;
-        Ok(Config { node, listen, seed, log_format, log_level, kubernetes, metrics_listen, security })
+        let archive = self.archive(self.disk_watermark.map_or(node.disk_watermark, |size| size.0))?;
+        self.clone().bounds(&mut node)?;
+        let gateway = self.gateway(&node)?;
+        Ok(Config {
+            node,
+            listen,
+            seed,
+            log_format,
+            log_level,
+            kubernetes,
+            gateway,
+            metrics_listen,
+            otlp_endpoint,
+            security,
+            archive,
+        })
     }
 
     fn security(&self, listen: &str) -> Result<Option<SecurityConfig>, Failure> {
@@ -373,7 +439,65 @@ impl Flags {
             node_stable,
             status_rate,
             recheck_period,
+            gateway: None,
         }))
+    }
+
+    fn archive(&self, disk_watermark: u64) -> Result<Option<archive::Options>, Failure> {
+        let log = self.archive_log.unwrap_or(false);
+        let Some(text) = &self.archive else {
+            let is_meant = log || self.archive_period.is_some() || self.archive_keep.is_some();
+            return if is_meant {
+                Err(missing("archive", "the other options of an archive need it"))
+            } else {
+                Ok(None)
+            };
+        };
+        let location = text.parse::<archive::Location>();
+        let location = location.map_err(|allowed| refuse("archive", format!("{text:?}"), &allowed))?;
+        let period = duration("archive-period", self.archive_period.clone(), Duration::from_hours(1))?;
+        let keep = self.archive_keep.unwrap_or(24);
+        if keep == 0 {
+            return Err(refuse("archive-keep", keep, "at least 1"));
+        }
+        Ok(Some(archive::Options { location, log, period, keep, disk_watermark }))
+    }
+
+    fn gateway(&self, node: &NodeConfig) -> Result<Option<GatewayOptions>, Failure> {
+        let (setting, liveness) = match self.egress_gateway {
+            Some(Gateway::On) => ("on", Liveness::Session),
+            Some(Gateway::ReadyNodes) => ("ready-nodes", Liveness::Both),
+            None if self.egress_lease.is_some() || self.egress_vanish_share.is_some() => {
+                return Err(missing("egress-gateway", "egress-lease and egress-vanish-share count only with it"));
+            }
+            Some(Gateway::Off) | None => return Ok(None),
+        };
+        match self.kubernetes {
+            Some(Mode::Standalone) => {}
+            Some(Mode::Antrea) => {
+                return Err(refuse(
+                    "egress-gateway",
+                    setting,
+                    "off, because in mode antrea Antrea's agents carry Egresses",
+                ));
+            }
+            None => return Err(refuse("egress-gateway", setting, "only with --kubernetes")),
+        }
+        let lease = duration("egress-lease", self.egress_lease.clone(), Duration::from_secs(3))?;
+        // An election takes a moment after its timeout. A lease must also outlast some heartbeats of the agent.
+        let shortest = ((node.timings.election_max + Duration::from_millis(100)) * 2).max(Duration::from_secs(2));
+        if !(shortest..=LEASE_MAX).contains(&lease) {
+            let allowed = format!(
+                "{}ms to 10m with this election-max, so that a leader's death drops no address",
+                shortest.as_millis()
+            );
+            return Err(refuse("egress-lease", format!("{lease:?}"), &allowed));
+        }
+        let vanish_share = self.egress_vanish_share.unwrap_or(50);
+        if !(1..=100).contains(&vanish_share) {
+            return Err(refuse("egress-vanish-share", vanish_share, "1 to 100"));
+        }
+        Ok(Some(GatewayOptions { liveness, lease, election: node.timings.election_min, vanish_share }))
     }
 
     fn members(&self) -> Result<Vec<(String, String)>, Failure> {
@@ -412,6 +536,7 @@ impl Flags {
         timings.election_min = duration("election-min", self.election_min, timings.election_min)?;
         timings.election_max = duration("election-max", self.election_max, timings.election_max)?;
         timings.file_check = duration("file-check", self.file_check, timings.file_check)?;
+        timings.row_check = duration("row-check", self.row_check, timings.row_check)?;
         node.validate().map_err(|error| match error {
             Error::Config { key, why } => Failure::Usage(format!("{}: {why}", key.replace('_', "-"))),
             error => Failure::Usage(error.to_string()),
@@ -485,6 +610,8 @@ mod tests {
             (with(|flags| flags.policy = Some("random".into())), "policy: \"random\""),
             (with(|flags| flags.initial_members = Some("a=x:1,b".into())), "initial-members: \"b\""),
             (with(|flags| flags.resolve = Some("a=b".into())), "resolve: \"a=b\" is not allowed"),
+            (with(|flags| flags.archive = Some("gs://b".into())), "archive: \"gs://b\""),
+            (with(|flags| flags.archive_log = Some(true)), "archive: missing"),
             (with(|flags| flags.heartbeat = Some("soon".into())), "heartbeat: \"soon\""),
             (with(|flags| flags.status_rate = Some(ByteSize::kib(63))), "status-rate: 64512 bytes"),
             (with(|flags| flags.status_rate = Some(ByteSize::gib(2))), "status-rate: 2147483648 bytes"),
@@ -498,7 +625,7 @@ mod tests {
             (with(|flags| flags.cert_file = Some("c".into())), "key-file: missing: TLS needs"),
             (with(|flags| flags.roles_file = Some("r".into())), "cert-file: missing: roles-file counts only"),
             (with(|flags| flags.election_min = Some("1ms".into())), "timings.election-min: "),
-            (with(|flags| flags.election_max = Some("1600ms".into())), "timings.election-max: "),
+            (with(|flags| flags.election_max = Some("1100ms".into())), "timings.election-max: "),
         ] {
             assert!(text.starts_with(key), "{text}");
         }

@@ -5,6 +5,9 @@ use std::io;
 use holdfast::wire::Invalid;
 use holdfast_api::ClientError;
 use holdfast_bridge::{FieldProblem, Problem};
+use holdfast_raft::Error as ReplicaError;
+
+use crate::archive::ArchiveError;
 
 /// Why a verb failed.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +65,21 @@ impl Failure {
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         if error.kind() == io::ErrorKind::BrokenPipe { Failure::Closed } else { Failure::Io(error) }
+    }
+}
+
+impl From<ReplicaError> for Failure {
+    fn from(error: ReplicaError) -> Failure {
+        match error {
+            ReplicaError::Config { key, why } => Failure::Usage(format!("{}: {why}", key.replace('_', "-"))),
+            error => Failure::Replica(error.to_string()),
+        }
+    }
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Failure {
+        Failure::Replica(format!("archive: {error}"))
     }
 }
 

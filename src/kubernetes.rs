@@ -5,17 +5,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast::server::Kubernetes;
+use holdfast::server::{Gateway, GatewayOptions, Kubernetes};
+use holdfast_bridge::key::Key;
 use holdfast_bridge::ledger::{Gap, Ledger, Outcomes, Unproposed};
 use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::Report;
 use holdfast_bridge::session::{self, Options, Unfit};
 use holdfast_bridge::tokens::{NodeTokens, Tokens};
-use holdfast_raft::{Node, ProposeError};
+use holdfast_bridge::trace::Trace;
+use holdfast_raft::{Node, ProposeError, Traces};
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::store::Subject;
 use holdfast_statemachine::{Change, Command, Rejection, Revision, StoreError};
+use opentelemetry::KeyValue;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -41,18 +44,26 @@ pub struct Bridge {
     options: Options,
     report: Arc<Report>,
     pods: Arc<PodView>,
+    gateway: Option<Arc<Gateway>>,
 }
 
 impl Bridge {
     /// A bridge to the API server of the current kubeconfig, or of the cluster in which this Pod runs.
-    pub async fn find(options: Options) -> Result<Bridge, Failure> {
+    pub async fn find(options: Options, gateway: Option<GatewayOptions>) -> Result<Bridge, Failure> {
         let (threads, client) = (Threads::start()?, Kubeconfig::default().client().await?);
-        Ok(Bridge { threads, client, options, report: Arc::default(), pods: Arc::default() })
+        let gateway = gateway.map(|options| Arc::new(Gateway::new(options)));
+        let options = Options { gateway: gateway.as_ref().map(|gateway| gateway.view.clone()), ..options };
+        Ok(Bridge { threads, client, options, report: Arc::default(), pods: Arc::default(), gateway })
     }
 
     /// What `holdfast status` shows of it.
     pub fn status(&self) -> Kubernetes {
-        Kubernetes { mode: self.options.mode, report: self.report.clone(), pods: self.pods.clone() }
+        Kubernetes {
+            mode: self.options.mode,
+            report: self.report.clone(),
+            pods: self.pods.clone(),
+            gateway: self.gateway.clone(),
+        }
     }
 
     /// Who a token names, by the same API server.
@@ -68,7 +79,7 @@ impl Bridge {
     /// Works whenever this replica leads. Ends only if the API server lacks what the mode needs and the group has never
     /// adopted what it says.
     pub async fn run(self, node: Node) -> Unfit {
-        let Bridge { threads, client, options, report, pods } = self;
+        let Bridge { threads, client, options, report, pods, .. } = self;
         match threads.spawn(session::run(Here(node), client, options, report, pods)).await {
             Ok(unfit) => unfit,
             Err(error) => std::panic::resume_unwind(error.into_panic()),
@@ -97,6 +108,16 @@ impl Drop for Threads {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
+    }
+}
+
+/// The traces of one entry, as the bridge sees them.
+#[derive(Debug)]
+struct OfEntry(Traces);
+
+impl Trace for OfEntry {
+    fn status_written(&self, object: &Key, took: Duration) {
+        self.0.record("write status", took, &KeyValue::new("holdfast.object", object.to_string()));
     }
 }
 
@@ -138,6 +159,10 @@ impl Ledger for Here {
 
     fn revision(&self) -> watch::Receiver<Revision> {
         self.0.subscribe()
+    }
+
+    fn trace(&self, index: u64) -> Option<Arc<dyn Trace>> {
+        Some(Arc::new(OfEntry(self.0.traces(index)?)))
     }
 
     fn held_before(&self, address: IpAddr) -> Option<Holder> {

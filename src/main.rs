@@ -1,6 +1,7 @@
 //! The `holdfast` command: replicas, `dev`, and the verbs that ask a running group. Wiring only.
 
 mod agent;
+mod archive;
 mod certs;
 mod cli;
 mod config;
@@ -11,7 +12,6 @@ mod kubernetes;
 mod logging;
 mod metrics;
 mod plugin;
-mod restore;
 mod security;
 mod serve;
 
@@ -65,8 +65,6 @@ enum Verb {
     Agent(Box<agent::AgentArgs>),
     /// Run three replicas in this process, fed with the manifests of a directory
     Dev(dev::DevArgs),
-    /// Make a new group out of what one replica has, if the majority of its group is lost
-    Restore(restore::RestoreArgs),
     /// Make and renew the certificates of replicas and people
     Certs(Box<certs::CertsArgs>),
     #[command(flatten)]
@@ -93,7 +91,6 @@ async fn run(verb: Option<Verb>) -> Result<(), Failure> {
         Some(Verb::Serve(flags)) => serve::run(*flags).await,
         Some(Verb::Agent(args)) => agent::run(*args).await,
         Some(Verb::Dev(args)) => dev::run(args).await,
-        Some(Verb::Restore(args)) => restore::run(args).await,
         Some(Verb::Certs(args)) => certs::run(*args).await,
         Some(Verb::Ask(verb)) => verb.run().await,
         Some(Verb::Completion { shell }) => {

@@ -1,10 +1,9 @@
 //! `holdfast serve`: one replica.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast::server::{self, Kubernetes};
-use holdfast_api::tls::Credentials;
+use holdfast::server;
+use holdfast::traces::Exporter;
 use holdfast_bridge::session::Unfit;
 use holdfast_raft::{Node, ReadError};
 use holdfast_statemachine::command::PutSettings;
@@ -15,10 +14,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
+use crate::archive::Archiver;
 use crate::config::{self, Config, Flags, Seed};
 use crate::failure::Failure;
 use crate::kubernetes::Bridge;
 use crate::logging;
+use crate::metrics::Observed;
 use crate::security::to_replicas;
 
 /// How long handing over and finishing what is in flight may take.
@@ -32,6 +33,8 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 pub async fn run(flags: Flags) -> Result<(), Failure> {
     let config = Config::load(flags)?;
     logging::start(config.log_format, &config.log_level)?;
+    let traces = config.otlp_endpoint.as_ref().map(|collector| Exporter::start(collector, &config.node.name));
+    let _traces = traces.transpose().map_err(|error| Failure::Usage(format!("otlp-endpoint: {error}")))?;
     server::raise_open_files();
     let mut signals = Signals::listen()?;
     let listener = TcpListener::bind(&config.listen)
@@ -45,7 +48,7 @@ pub async fn run(flags: Flags) -> Result<(), Failure> {
         None => None,
     };
     let bridge = match config.kubernetes {
-        Some(options) => Some(Bridge::find(options).await?),
+        Some(options) => Some(Bridge::find(options, config.gateway).await?),
         None => None,
     };
     let kubernetes = bridge.as_ref().map(Bridge::status);
@@ -69,7 +72,9 @@ pub async fn run(flags: Flags) -> Result<(), Failure> {
         }));
     let credentials = security.as_ref().map(|security| security.credentials.clone());
     let refreshed = config.security.zip(security).map(|(files, security)| tokio::spawn(files.refresh(security)));
-    let observed = tokio::spawn(serve_metrics(node.clone(), kubernetes, credentials, metrics));
+    let archive = config.archive.map(|options| Archiver::spawn(node.clone(), options));
+    let observed = Observed { node: node.clone(), kubernetes, credentials, archive };
+    let observed = tokio::spawn(serve_metrics(observed, metrics));
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
     let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed));
     let ended = tokio::select! {
@@ -107,14 +112,9 @@ pub async fn run(flags: Flags) -> Result<(), Failure> {
 }
 
 /// Serves metrics and health, if a listener was configured. A replica goes on without them.
-async fn serve_metrics(
-    node: Node,
-    kubernetes: Option<Kubernetes>,
-    credentials: Option<Arc<Credentials>>,
-    listener: Option<TcpListener>,
-) {
+async fn serve_metrics(observed: Observed, listener: Option<TcpListener>) {
     if let Some(listener) = listener
-        && let Err(failed) = crate::metrics::serve(node, kubernetes, credentials, listener).await
+        && let Err(failed) = observed.serve(listener).await
     {
         error!(%failed, "metrics and health are no longer served");
     }

@@ -35,6 +35,8 @@ impl Replicas {
         let mut group = Group::new(3, options);
         for replica in &mut group.replicas {
             program.clone_into(&mut replica.program);
+            // This measures the default election timeouts, and not those of the tests.
+            replica.environment.clear();
         }
         let certificates = tempfile::tempdir().expect("a directory");
         if tls {
@@ -66,7 +68,8 @@ impl Replicas {
                 let mut longest = Duration::ZERO;
                 for call in (0..u64::MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
                     let (asked, owner) = (Instant::now(), format!("vm-{round}-{number}-{call}"));
-                    client.propose_repeatedly(propose([grant(&owner, POOL, None)])).await.expect("no call fails");
+                    let answer = client.propose_repeatedly(propose([grant(&owner, POOL, None)])).await;
+                    only(answer.expect("no call fails")).expect("there are enough addresses");
                     longest = longest.max(asked.elapsed());
                 }
                 longest

@@ -22,8 +22,14 @@ prometheus: false
 # Set this if the agents serve the default network of Pods. Agents for second networks do not need it.
 hostNetwork: false
 agent:
-  # An agent on every Node gives Pods their addresses: docs/pods.md. It needs the mode `standalone`.
+  # An agent runs on every Node. It needs the mode `standalone`.
   enabled: false
+  # The agents install holdfast-ipam and the networks, which give Pods their addresses: docs/pods.md
+  ipam: true
+  # The agents carry Egress addresses: docs/egress.md. Beside a CNI with its own IPAM, turn `ipam` off.
+  egressGateway: false
+  # More options of `holdfast agent`, by their variables, such as HOLDFAST_UNKNOWN_PODS: drop
+  options: {}
   # The files of the ConfigMap holdfast-networks by name, each as text or as an object.
   # Without any, the agents wait until you create that ConfigMap.
   networks: {}

@@ -167,7 +167,7 @@ spec:
           status:
             properties:
               conditions:
-                description: IPAllocated and IPAssigned; neither without a pool.
+                description: Whether it has its addresses and whether Nodes carry them.
                 items:
                   properties:
                     lastTransitionTime:
@@ -211,6 +211,10 @@ spec:
                     type: string
                   index:
                     description: The index of the last entry of its log that changed what this status shows.
+                    format: int64
+                    type: integer
+                  term:
+                    description: The term of the leader that wrote what agents have realised.
                     format: int64
                     type: integer
                 type: object

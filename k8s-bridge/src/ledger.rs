@@ -1,11 +1,14 @@
 //! The ledger, as the bridge sees it. The bridge knows no replicas, no log and no leader but through this trait.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Change, Command, Outcome, Rejection, Revision};
 use tokio::sync::watch;
+
+use crate::trace::Trace;
 
 /// A replica of the ledger. Whoever runs replicas implements it.
 pub trait Ledger: Clone + Send + Sync + 'static {
@@ -39,6 +42,11 @@ pub trait Ledger: Clone + Send + Sync + 'static {
 
     /// At most `limit` changes after a revision, in order.
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap>;
+
+    /// The traces of the requests that the entry at this index served, if any of them is traced.
+    fn trace(&self, _index: u64) -> Option<Arc<dyn Trace>> {
+        None
+    }
 }
 
 /// The outcome of each command, in the order of the commands.

@@ -14,6 +14,7 @@
 //! | `requests` | deadlines, backoff and budgets of requests |
 //! | `watch` | API server → cache and work queues |
 //! | [`pods`] | what a Pod asks for when its Node starts it |
+//! | [`gateway`] | which Pods each Egress selects, and what agents have realised |
 //! | `events` | Events about objects |
 //! | `reconcile` | objects → ledger |
 //! | `mirror` | ledger → objects |
@@ -27,12 +28,14 @@ pub mod crds;
 mod events;
 mod failures;
 mod feedback;
+pub mod gateway;
 #[cfg(test)]
 mod in_memory;
 pub mod key;
 pub mod lane;
 pub mod ledger;
 pub mod manifests;
+pub mod metrics;
 mod mirror;
 mod object_ref;
 pub mod objects;
@@ -52,6 +55,7 @@ pub mod status;
 mod term_ledger;
 pub mod text;
 pub mod tokens;
+pub mod trace;
 pub mod translate;
 mod unlisted;
 mod watch;

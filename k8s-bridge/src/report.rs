@@ -10,12 +10,15 @@ use tokio::time::Instant;
 pub use crate::failures::Failures;
 use crate::key::Key;
 use crate::lane::Lane;
+use crate::metrics::Metrics;
 use crate::objects::Kind;
 
 /// The state of this replica's bridge. All parts of the bridge write it. It outlives the leader sessions.
 #[derive(Debug, Default)]
 pub struct Report {
     state: Mutex<State>,
+    /// How long its work takes, and how much of it there is.
+    pub metrics: Metrics,
 }
 
 /// The state of the bridge at one moment.

@@ -10,6 +10,7 @@ use holdfast_statemachine::{Action, Change, Command, Name, Rejection, Revision, 
 use tokio::sync::watch;
 
 use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
+use crate::trace::Trace;
 
 /// This replica no longer leads, and its leader session is about to end.
 #[derive(Debug)]
@@ -32,6 +33,11 @@ impl<L: Ledger> TermLedger<L> {
     pub fn new(ledger: L, term: u64, cluster: &str) -> TermLedger<L> {
         let begun_at = ledger.read(|ledger| ledger.tables().clock().revision);
         TermLedger { ledger, term, begun_at, cluster: cluster.into() }
+    }
+
+    /// The term.
+    pub fn term(&self) -> u64 {
+        self.term
     }
 
     /// The revision at which the leader session began.
@@ -91,6 +97,11 @@ impl<L: Ledger> TermLedger<L> {
     /// See [`Ledger::changes`].
     pub fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {
         self.ledger.changes(after, limit)
+    }
+
+    /// See [`Ledger::trace`].
+    pub fn trace(&self, index: u64) -> Option<Arc<dyn Trace>> {
+        self.ledger.trace(index)
     }
 
     /// See [`Ledger::held_before`].

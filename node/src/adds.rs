@@ -85,7 +85,16 @@ impl Adds {
             loop {
                 self.refuse_ended(add)?;
                 match self.attempt(add, &adding).await.map_err(unwritten)? {
-                    Ok(answer) => return self.refuse_ended(add).map(|()| answer),
+                    Ok((by, addresses)) => {
+                        // Not even the first packet of a selected Pod may leave under another source.
+                        if let Some(gateway) = &self.health.gateway {
+                            let why = gateway.trouble().unwrap_or("the leader has not named the Pod".to_owned());
+                            last = Undone::NotYet(format!("the Pod's Egress is not in place: {why}"));
+                            let addresses: Vec<_> = addresses.iter().map(|it| it.address.addr()).collect();
+                            gateway.knows(&add.pod.uid, &addresses, by == "journal").await;
+                        }
+                        return self.refuse_ended(add).map(|()| (by, addresses));
+                    }
                     Err(Undone::Refused(why)) => return Err(Code::TryAgainLater.because(why)),
                     Err(undone) => last = undone,
                 }

@@ -1,7 +1,7 @@
 //! Runs the agent's parts.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::adds::Adds;
 use crate::files::{self, at};
+use crate::gateway::{self, GatewayOptions};
 use crate::group::{Group, Replicas};
 use crate::health::Health;
 use crate::host::{Claim, hardware};
@@ -34,6 +35,8 @@ pub struct Options {
     pub add_wait: Duration,
     /// What is done about the Node's plugins and networks.
     pub installation: Installation,
+    /// How the Node carries Egress traffic, if it does.
+    pub gateway: Option<GatewayOptions>,
     /// Where metrics and health are served, as `host:port`.
     pub metrics_listen: Option<String>,
 }
@@ -43,14 +46,26 @@ impl Options {
     pub const DATA_DIR: &str = Directory::DEFAULT;
 }
 
-/// Runs the agent until it cannot go on. It has nothing to finish, so it may be dropped or killed at any moment.
-pub async fn run(options: Options) -> io::Result<()> {
-    let Options { node, replicas, data_dir, run_dir, add_wait, installation, metrics_listen } = options;
+/// Takes all that the Egress gateway has made out of the kernel. This is refused while an agent runs.
+pub fn cleanup(run_dir: &Path) -> io::Result<()> {
+    let _alone = Claim::take(run_dir, "boot")?;
+    gateway::cleanup()
+}
+
+/// Runs the agent until it cannot go on, or until `stop` resolves. It may also be killed at any moment: that costs only
+/// the lease which it would have left to its successor.
+pub async fn run(options: Options, stop: impl Future<Output = ()>) -> io::Result<()> {
+    let Options { node, replicas, data_dir, run_dir, add_wait, installation, mut gateway, metrics_listen } = options;
     let (machine, boot) = (Claim::take(&data_dir, "machine")?, Claim::take(&run_dir, "boot")?);
     let agent = AgentId { node, machine: machine.id.clone() + &hardware(), boot: boot.id.clone() };
-    let group = Arc::new(Group::new(replicas, agent)?);
+    if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
+        let give_up = std::future::ready(Duration::ZERO);
+        gateway::run(options, replicas.clone(), agent.clone(), run_dir.clone(), Arc::default(), give_up).await?;
+        gateway::cleanup()?;
+    }
+    let group = Arc::new(Group::new(replicas.clone(), agent.clone())?);
     let journal = Arc::new(Journal::open(Directory(data_dir), boot.id.clone())?);
-    let health = Arc::new(Health::new(journal.clone()));
+    let health = Arc::new(Health::new(journal.clone(), gateway.as_ref().map(|_| Arc::default())));
     let (socket, bell) = (journal.directory.socket(), journal.directory.bell());
     files::remove(&socket).and(files::remove(&bell))?;
     let socket = UnixListener::bind(&socket).map_err(at(&socket))?;
@@ -65,6 +80,19 @@ pub async fn run(options: Options) -> io::Result<()> {
     }
     let adds = Adds { group: group.clone(), journal: journal.clone(), health: health.clone(), wait: add_wait };
     tasks.spawn(adds.serve(socket));
+    let gateway = gateway.zip(health.gateway.clone());
+    let until_stopped = async {
+        let Some((options, state)) = gateway else {
+            stop.await;
+            return Ok(());
+        };
+        let last_lease = options.restart_lease;
+        let stop = async {
+            stop.await;
+            last_lease
+        };
+        gateway::run(options, replicas, agent, run_dir, state, stop).await
+    };
     // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
     let session = async {
         Session { group, journal, health, installation }.run(bell).await;
@@ -72,6 +100,7 @@ pub async fn run(options: Options) -> io::Result<()> {
         std::future::pending().await
     };
     tokio::select! {
+        stopped = until_stopped => stopped,
         never = session => never,
         Some(ended) = tasks.join_next() => ended?,
     }

@@ -16,7 +16,7 @@ pub const ANSWER: Duration = Duration::from_secs(3);
 pub const DETACH_MAX: usize = 64;
 
 /// How the replicas are reached.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Replicas {
     /// All of them as `host:port`, because only the leader answers.
     pub endpoints: Vec<String>,
@@ -27,12 +27,12 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    fn token(&self) -> io::Result<Option<String>> {
+    pub(crate) fn token(&self) -> io::Result<Option<String>> {
         let read = |file: &PathBuf| std::fs::read_to_string(file).map(|text| text.trim().to_owned()).map_err(at(file));
         self.token_file.as_ref().map(read).transpose()
     }
 
-    fn client(&self, token: Option<String>) -> io::Result<Arc<Client>> {
+    pub(crate) fn client(&self, token: Option<String>) -> io::Result<Arc<Client>> {
         let client = Client::with_access(&self.endpoints, &Access { token, ..self.access.clone() });
         let timeout = self.endpoints.iter().map(|_| ANSWER).sum();
         Ok(Arc::new(client.map_err(io::Error::other)?.with_timeout(timeout)))

@@ -19,6 +19,7 @@ use prometheus_client::registry::{Registry, Unit};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::gateway;
 use crate::journal::Journal;
 
 /// How the agent is doing.
@@ -27,16 +28,19 @@ pub struct Health {
     pub has_session: AtomicBool,
     /// Why the agent is not ready.
     pub trouble: watch::Sender<Option<String>>,
+    /// The Egress gateway, if it is on.
+    pub gateway: Option<Arc<gateway::State>>,
     journal: Arc<Journal>,
     adds: Family<[(&'static str, &'static str); 1], Counter>,
     add_seconds: Histogram,
 }
 
 impl Health {
-    pub fn new(journal: Arc<Journal>) -> Health {
+    pub fn new(journal: Arc<Journal>, gateway: Option<Arc<gateway::State>>) -> Health {
         Health {
             has_session: AtomicBool::new(false),
             trouble: watch::Sender::new(Some("the agent is starting".to_owned())),
+            gateway,
             journal,
             adds: Family::default(),
             add_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
@@ -57,7 +61,8 @@ impl Health {
 }
 
 async fn ready(State(health): State<Arc<Health>>) -> (StatusCode, String) {
-    match &*health.trouble.borrow() {
+    let trouble = health.trouble.borrow().clone();
+    match trouble.or_else(|| health.gateway.as_ref()?.trouble()) {
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         None => (StatusCode::OK, "ok\n".to_owned()),
     }
@@ -78,6 +83,9 @@ async fn metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
     }
     registry.register("adds", "ADDs by their result: group, journal, failed or abandoned", health.adds.clone());
     registry.register_with_unit("add_duration", "How long ADDs took", Unit::Seconds, health.add_seconds.clone());
+    if let Some(gateway) = &health.gateway {
+        gateway.register(&mut registry);
+    }
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a text cannot fail");
     ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)

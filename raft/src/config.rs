@@ -107,18 +107,21 @@ pub struct Timings {
     pub housekeeping: Duration,
     /// The time between two checks of the ledger's files. Each check reads them and writes a copy.
     pub file_check: Duration,
+    /// The time between two checks of the ledger's invariants, and between two comparisons of the members' rows.
+    pub row_check: Duration,
 }
 
 impl Default for Timings {
     fn default() -> Timings {
         Timings {
             heartbeat: Duration::from_millis(200),
-            election_min: Duration::from_millis(1_500),
-            election_max: Duration::from_millis(2_500),
+            election_min: Duration::from_secs(1),
+            election_max: Duration::from_millis(1_400),
             connect: Duration::from_millis(500),
             snapshot: Duration::from_hours(1),
             housekeeping: Duration::from_millis(500),
             file_check: Duration::from_hours(1),
+            row_check: Duration::from_hours(1),
         }
     }
 }

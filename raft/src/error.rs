@@ -73,6 +73,14 @@ pub enum Error {
         /// The replica's name.
         name: String,
     },
+    /// Entries of an archive do not follow those that are there.
+    #[error("entry {wanted} is missing: the next one is {found}")]
+    ArchiveGap {
+        /// The index that has to come next.
+        wanted: u64,
+        /// The one that does.
+        found: u64,
+    },
     /// An entry of the log does not decode.
     #[error("entry {index} cannot be read: {why}")]
     Undecodable {
@@ -130,7 +138,7 @@ pub enum Error {
     Removed {
         /// The data directory.
         path: PathBuf,
-        /// The group, and the entry by which it has other members.
+        /// The group, and the entry by which it has other members or the group that has superseded it.
         what: String,
         /// The replica's name.
         name: String,

@@ -31,6 +31,7 @@
 //! | the ground | `data_dir/`, `disk/` | small files; free space |
 //! | | `applied`, `leader_clock`, `lifecycle`, `deadline` | |
 //! | | `types`, `error`, `config`, `status` | |
+//! | | `telemetry/` | metrics and traces |
 
 mod applied;
 mod config;
@@ -63,6 +64,7 @@ mod snapshot;
 pub mod state_machine;
 mod status;
 mod survey;
+mod telemetry;
 #[doc(hidden)]
 pub mod types;
 mod wiring;
@@ -74,10 +76,13 @@ pub use config::{Limits, NodeConfig, SnapshotPolicy, Timings};
 pub use disk::FreeSpace;
 pub use error::{Error, MemberError, ProposeError, ReadError};
 pub use holdfast_api::connection::{Connect, Connection};
+pub use log::Segment;
 pub use member_change::MemberChange;
 pub use node::Node;
 pub use peer_service::PeerService;
 pub use proposal::Proposed;
 pub use restore::{Remains, Summary};
+pub use snapshot::Contents;
 pub use status::{Build, HeldBack, MemberId, MemberStatus, Phase, Role, RulesStatus, Status};
+pub use telemetry::{Metrics, Traces};
 pub use types::{ClusterId, NodeId};

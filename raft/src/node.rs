@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_api::raft::v1::CompareResponse;
 use holdfast_api::raft::v1::peer_server::PeerServer;
 use holdfast_statemachine::{Change, Command, Ledger, Rejection, Revision, Store};
 use openraft::ServerState;
@@ -14,12 +15,14 @@ use crate::deadline::pause_before_retry;
 use crate::error::{Error, MemberError, ProposeError, ReadError};
 use crate::formation;
 use crate::leader_clock::wall_clock;
+use crate::log::Segment;
 use crate::member_change::{MemberChange, ask_group};
 use crate::peer_service::PeerService;
 use crate::proposal::Proposed;
 use crate::replica::Replica;
 use crate::running::Running;
 use crate::status::{MemberId, MemberStatus, Phase, Role, Status};
+use crate::telemetry::{Metrics, Traces};
 use crate::types::{ClusterId, NodeId};
 
 /// How long a replica that stops waits for the append that it is working on. Only a hung disk takes longer.
@@ -74,20 +77,28 @@ impl Node {
     /// entry is applied there. The commands of one call are never split over several entries.
     pub async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
         let not_ready = || ProposeError::NotReady { why: self.replica.not_ready() };
-        self.replica.running().ok_or_else(not_ready)?.proposer.propose(commands, deadline).await
+        let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
+        let pending = self.metrics().proposing();
+        pending.end(proposer.propose(commands, deadline).await)
     }
 
     /// As [`propose`](Node::propose), but only if this replica leads.
     pub async fn propose_here(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
         let not_ready = || ProposeError::NotReady { why: self.replica.not_ready() };
-        self.replica.running().ok_or_else(not_ready)?.proposer.propose_here(commands, deadline).await
+        let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
+        let pending = self.metrics().proposing();
+        pending.end(proposer.propose_here(commands, deadline).await)
     }
 
     /// Waits until the ledger here has all that was committed before the call, so that a read that follows is
     /// linearizable.
     pub async fn read_index(&self, deadline: Instant) -> Result<(), ReadError> {
         let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
-        self.replica.running().ok_or_else(not_ready)?.reads.wait(deadline).await
+        let read = self.replica.running().ok_or_else(not_ready)?.reads.wait(deadline).await;
+        if read.is_err() {
+            self.metrics().read_indexes_failed.inc();
+        }
+        read
     }
 
     /// How old a read without [`read_index`](Node::read_index) may be. That is how long ago this replica was last known
@@ -145,6 +156,13 @@ impl Node {
         self.replica.running()?.leadership.term()
     }
 
+    /// Whether this replica leads, or has heard from a leader within the maximum election timeout. Its status goes on
+    /// naming a silent leader until another is elected.
+    pub fn has_leader(&self) -> bool {
+        let patience = self.replica.config.timings.election_max;
+        self.leads_now().is_some() || self.replica.contact.last_followed().is_some_and(|at| at.elapsed() < patience)
+    }
+
     /// Whether this replica belongs to a group yet, whenever that changes.
     pub fn phase(&self) -> watch::Receiver<Phase> {
         self.replica.phase.subscribe()
@@ -153,6 +171,16 @@ impl Node {
     /// The group's id; `None` before formation.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.replica.peers.cluster()
+    }
+
+    /// What this replica has counted and timed since its start.
+    pub fn metrics(&self) -> &Metrics {
+        &self.replica.telemetry.metrics
+    }
+
+    /// The traces of the requests for which this replica lately proposed the entry at this index, if there are any.
+    pub fn traces(&self, index: u64) -> Option<Traces> {
+        self.replica.telemetry.traced.get(index).map(|(traces, _)| traces)
     }
 
     /// This replica's id.
@@ -187,6 +215,7 @@ impl Node {
                 i64::try_from(i128::from(wall_clock()) - ledger).unwrap_or(i64::MAX)
             }),
             free_bytes: replica.disk.free().unwrap_or(0),
+            disks_full: self.leads_now().is_some() && replica.watermark.refuses(),
             staleness: self.staleness(),
             members: Vec::new(),
         };
@@ -230,6 +259,7 @@ impl Node {
                 matched: matched.map(|id| id.index),
                 free_bytes: self.replica.watermark.free_of(*node),
                 build: self.replica.builds.get(*node),
+                diverged: running.comparison.has_diverged(*node),
             });
         }
         status.members.sort_by(|a, b| (&a.id.name, a.id.node).cmp(&(&b.id.name, b.id.node)));
@@ -292,6 +322,23 @@ impl Node {
     /// The file of the newest snapshot. It stays until two newer ones are there.
     pub fn snapshot_file(&self) -> Option<PathBuf> {
         self.replica.snapshots.newest().map(|(_, file)| file.path)
+    }
+
+    /// Some entries from this index on that are applied here. `None` if that entry is purged, or not applied yet.
+    pub async fn log_segment(&self, first: u64) -> Result<Option<Segment>, Error> {
+        let Some(applied) = self.applied_index() else { return Ok(None) };
+        let log = self.replica.log.clone();
+        let read = tokio::task::spawn_blocking(move || Segment::read(&log, first, applied)).await;
+        read.map_err(|error| Error::Store(error.to_string()))?
+    }
+
+    /// Has the leader compare the rows of all members at one new entry. One that differs from the majority stops.
+    pub async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
+        let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
+        let running = self.replica.running().ok_or_else(not_ready)?;
+        // This waits for a leader.
+        running.reads.wait(deadline).await?;
+        running.comparison.ask_leader(deadline).await.map_err(|why| ReadError::NotReady { why })
     }
 
     /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers leadership first if it

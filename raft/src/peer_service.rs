@@ -128,7 +128,7 @@ impl pb::peer_server::Peer for PeerService {
         if running.pre_vote.has_just_started() {
             return Err(Status::unavailable(JUST_STARTED));
         }
-        let response = running.raft.vote(wire::vote_request_of(&request)?).await;
+        let response = running.pre_vote.vote(wire::vote_request_of(&request)?).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
         if response.vote_granted {
             running.leadership.give_up_lease(response.vote.leader_id.term);
@@ -268,6 +268,7 @@ impl pb::peer_server::Peer for PeerService {
             name: replica.config.name.clone(),
             cluster: replica.peers.cluster().map_or(0, |cluster| cluster.0),
             empty: replica.log.is_unused(),
+            former: replica.former.0.iter().copied().collect(),
             build: Some(wire::build()),
             membership: wire::membership(&replica.membership())
                 .map_err(|error| Status::internal(error.to_string()))?
@@ -313,9 +314,31 @@ impl pb::peer_server::Peer for PeerService {
     async fn differs(&self, request: Request<pb::DiffersRequest>) -> Result<Response<pb::DiffersResponse>, Status> {
         let request = request.into_inner();
         let replica = self.check(request.route)?;
+        if let Some(other) = request.other {
+            running(&replica).comparison.note_diverged(other);
+            return Ok(Response::new(pb::DiffersResponse {}));
+        }
+        if !request.rows.is_empty() {
+            running(&replica).comparison.stop(request.rows);
+            return Ok(Response::new(pb::DiffersResponse {}));
+        }
         let digest = wire::digest_of(&request.digest).ok_or_else(|| Status::invalid_argument("digest has 16 bytes"))?;
         running(&replica).comparison.check_own(request.index, digest, &wire::kind_digests_of(&request.kinds));
         Ok(Response::new(pb::DiffersResponse {}))
+    }
+
+    async fn compare(&self, request: Request<pb::CompareRequest>) -> Result<Response<pb::CompareResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let compared = running(&replica).comparison.compare_rows(deadline(request.timeout_ms)).await;
+        compared.map(Response::new).map_err(Status::unavailable)
+    }
+
+    async fn rows(&self, request: Request<pb::RowsRequest>) -> Result<Response<pb::RowsResponse>, Status> {
+        let pb::RowsRequest { route, index, timeout_ms, after } = request.into_inner();
+        let replica = self.check(route)?;
+        let listed = running(&replica).comparison.rows.list(index, after, deadline(timeout_ms)).await;
+        listed.map(Response::new).map_err(Status::unavailable)
     }
 
     async fn change_members(

@@ -10,9 +10,9 @@ use tokio::sync::watch;
 
 use crate::applied::{Applied, Position};
 use crate::config::NodeConfig;
-use crate::data_dir::{DirLock, Group, Identity};
+use crate::data_dir::{DirLock, Former, Group, Identity};
 use crate::disk::{DataDisk, DiskReserve, Watermark};
-use crate::divergence::{Checkpoints, refuse_diverged};
+use crate::divergence::{Checkpoints, Marks, refuse_diverged};
 use crate::election::LeaderContact;
 use crate::error::Error;
 use crate::leader_clock::wall_clock;
@@ -25,12 +25,14 @@ use crate::running::Running;
 use crate::snapshot::{SnapshotDir, Transfers};
 use crate::state_machine::StateMachine;
 use crate::status::Phase;
+use crate::telemetry::Telemetry;
 use crate::types::{NodeId, Raft, StoredMembership};
 
 /// A replica. The handle, the peers' service and the formation share it.
 pub(crate) struct Replica {
     pub(crate) config: NodeConfig,
     pub(crate) identity: Identity,
+    pub(crate) former: Former,
     pub(crate) log: LogStore,
     pub(crate) store: Arc<Store>,
     pub(crate) snapshots: Arc<SnapshotDir>,
@@ -38,6 +40,8 @@ pub(crate) struct Replica {
     pub(crate) peers: Peers,
     pub(crate) applied: watch::Receiver<Applied>,
     pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) marks: Arc<Marks>,
+    pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) contact: Arc<LeaderContact>,
     pub(crate) disk: DataDisk,
     pub(crate) reserve: Arc<DiskReserve>,
@@ -83,6 +87,7 @@ impl Replica {
         let snapshots = Arc::new(SnapshotDir::open(&dir.join("snapshots"), config.snapshots.keep_files)?);
         let store = Arc::new(open_store(&dir, &config.name, &log, &snapshots)?);
         let machine = StateMachine::new(store.clone(), snapshots.clone())?;
+        let log = log.with_telemetry(machine.telemetry());
         let peers = Peers::new(config.connect.clone(), config.timings.connect);
         if let Some(group) = &group {
             peers.set_cluster(group.cluster);
@@ -93,6 +98,9 @@ impl Replica {
             peers,
             applied: machine.applied(),
             checkpoints: machine.checkpoints(),
+            marks: machine.marks(),
+            former: Former::load(&dir)?,
+            telemetry: machine.telemetry(),
             contact: Arc::default(),
             disk,
             reserve,

@@ -1,33 +1,35 @@
 //! Makes a group of one replica out of what is left of another group: the last resort if a majority is lost.
 //!
-//! The replica gets a new id and its group another id, so that no former member can mix with it. An entry at the end of
-//! its log says that it is the only member. When the replica starts, it elects itself and commits its whole log. So
-//! everything that it has is kept, also what it did not know to be committed.
+//! The replica gets a new id and its group another id, so that no former member can mix with it. Its whole log is
+//! applied, also what it did not know to be committed. The result becomes the first snapshot of the new group, at an
+//! index and a revision beyond those that the former group may have shown to anybody.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use holdfast_statemachine::{Millis, Revision, Store};
-use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
+use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, EntryPayload};
 
 use crate::applied::Position;
-use crate::data_dir::{DirLock, Group, Identity, Marker};
+use crate::data_dir::{DirLock, Former, Group, Identity, Marker};
 use crate::divergence::refuse_diverged;
 use crate::error::Error;
-use crate::log::LogStore;
+use crate::log::{LogStore, Segment};
 use crate::replica::open_store;
-use crate::snapshot::{SnapshotDir, verify};
-use crate::types::{ClusterId, Entry, LogId, Member, Membership, Vote};
+use crate::snapshot::{SnapshotDir, meta_of, verify};
+use crate::state_machine::StateMachine;
+use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
 
 /// What is left of a group, in the data directory of one of its replicas.
 pub struct Remains {
-    /// What it has.
-    pub summary: Summary,
     data_dir: PathBuf,
+    name: String,
     address: Option<String>,
     log: LogStore,
-    store: Store,
+    store: Arc<Store>,
+    snapshots: Arc<SnapshotDir>,
     _lock: DirLock,
 }
 
@@ -42,32 +44,46 @@ pub struct Summary {
     pub members: Vec<String>,
     /// The last entry of the log.
     pub last_log: u64,
-    /// The last entry applied to the ledger, and the ledger's revision and time there. Later entries are applied when
-    /// the replica starts.
+    /// That entry's term.
+    pub term: u64,
+    /// The last entry applied to the ledger. Later ones are applied when the new group is made.
     pub applied: u64,
-    /// The ledger's revision.
+    /// The ledger's revision there.
     pub revision: Revision,
-    /// The ledger's time, in milliseconds since 1970.
+    /// The ledger's time there, in milliseconds since 1970.
     pub time: Millis,
 }
 
 impl Remains {
-    /// Opens the data directory of a replica that is not running, and repairs what a start would repair.
-    pub fn open(data_dir: &Path) -> Result<Remains, Error> {
+    /// Opens the data directory of a replica that is not running, and repairs what a start would repair. In the new
+    /// group the replica is at `address`, or where it was.
+    pub fn open(data_dir: &Path, address: Option<String>) -> Result<Remains, Error> {
         let missing =
             || Error::Config { key: "data_dir", why: format!("{} has no replica's data", data_dir.display()) };
         let identity = Identity::load(data_dir)?.ok_or_else(missing)?;
         let lock = DirLock::take(data_dir)?;
         refuse_diverged(data_dir, &identity.name)?;
-        let cluster = Group::load(data_dir)?.ok_or_else(missing)?.cluster;
-        Remains::read(data_dir, identity, Some(cluster), lock)
+        Group::load(data_dir)?.ok_or_else(missing)?;
+        Remains::read(data_dir, identity.name, address, lock)
     }
 
-    /// Puts a snapshot file into an empty data directory, for a replica of this name. The file stays as it is.
-    pub fn from_snapshot(file: &Path, data_dir: &Path, name: &str) -> Result<Remains, Error> {
+    /// Puts a snapshot file into an empty data directory, for a replica of this name or else for the first member by
+    /// name. The file stays as it is.
+    pub fn from_snapshot(
+        file: &Path,
+        data_dir: &Path,
+        name: Option<String>,
+        address: Option<String>,
+    ) -> Result<Remains, Error> {
         let meta = verify(file, &format!("the snapshot {}", file.display()))?;
+        let members = meta.last_membership.membership();
+        let name = name.or_else(|| members.nodes().map(|(_, member)| member.name.clone()).min()).unwrap_or_default();
+        if address.is_none() {
+            address_of(members, &name)?;
+        }
         let lock = DirLock::take(data_dir)?;
-        if Identity::load(data_dir)?.is_some() {
+        // What an interrupted restore has left may be of another snapshot.
+        if Identity::load(data_dir)?.is_some() || data_dir.join("snapshots").exists() {
             let why = format!("{} has the data of a replica: a snapshot needs an empty directory", data_dir.display());
             return Err(Error::Config { key: "data_dir", why });
         }
@@ -77,64 +93,121 @@ impl Remains {
         let copied = std::fs::File::open(&part.path).and_then(|copy| copy.sync_all());
         copied.map_err(Error::io("sync", &part.path))?;
         snapshots.keep(&part, &meta)?;
-        Remains::read(data_dir, Identity::new(name), None, lock)
+        Remains::read(data_dir, name, address, lock)
     }
 
-    fn read(data_dir: &Path, identity: Identity, cluster: Option<ClusterId>, lock: DirLock) -> Result<Remains, Error> {
-        let name = identity.name;
+    fn read(data_dir: &Path, name: String, address: Option<String>, lock: DirLock) -> Result<Remains, Error> {
         let log = LogStore::open(&data_dir.join("log"), &data_dir.join("log-used"), &name)?;
-        let snapshots = SnapshotDir::open(&data_dir.join("snapshots"), 1)?;
-        let store = open_store(data_dir, &name, &log, &snapshots)?;
-        let Position { applied, membership } = Position::decode(store.position().as_deref())?;
-        let clock = store.read(|ledger| ledger.tables().clock());
-        let last = log.last().max(applied);
-        let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
-        let mut members: Vec<_> = membership.membership().nodes().map(|(_, member)| member.name.clone()).collect();
+        let snapshots = Arc::new(SnapshotDir::open(&data_dir.join("snapshots"), 1)?);
+        let store = Arc::new(open_store(data_dir, &name, &log, &snapshots)?);
+        Ok(Remains { data_dir: data_dir.to_owned(), name, address, log, store, snapshots, _lock: lock })
+    }
+
+    /// What the directory has now.
+    pub fn summary(&self) -> Result<Summary, Error> {
+        let applied = self.position()?.applied;
+        let clock = self.store.read(|ledger| ledger.tables().clock());
+        let last = self.log.last().max(applied);
+        let mut members: Vec<_> = self.members()?.nodes().map(|(_, member)| member.name.clone()).collect();
         members.sort();
-        let summary = Summary {
-            name,
-            cluster,
+        Ok(Summary {
+            name: self.name.clone(),
+            cluster: Group::load(&self.data_dir)?.map(|group| group.cluster),
             members,
-            last_log: index(last),
-            applied: index(applied),
+            last_log: last.map_or(0, |id| id.index),
+            term: last.map_or(0, |id| id.leader_id.term),
+            applied: applied.map_or(0, |id| id.index),
             revision: clock.revision,
             time: clock.time,
-        };
-        // By its name, because an interrupted restore has changed its id.
-        let own = membership.membership().nodes().find(|(_, member)| member.name == summary.name);
-        let address = own.map(|(_, member)| member.address.clone());
-        Ok(Remains { summary, data_dir: data_dir.to_owned(), address, log, store, _lock: lock })
+        })
     }
 
-    /// Makes the replica the only member of a new group. It is at this address, or where it was. This may be repeated if
-    /// it was interrupted.
-    pub async fn found_group(mut self, address: Option<String>) -> Result<ClusterId, Error> {
-        let missing =
-            || Error::Config { key: "address", why: "is needed: it is not known where the replica was".to_owned() };
-        let address = address.or(self.address).ok_or_else(missing)?;
-        let member = Member { name: self.summary.name.clone(), address };
-        let identity = Identity::new(&member.name);
-        let group = Group::new(BTreeMap::new());
-        // From here on the replica cannot talk to its former group. It would do harm there with what comes next.
-        group.store(&self.data_dir)?;
-        identity.store(&self.data_dir)?;
-        let applied = Position::decode(self.store.position().as_deref())?.applied;
-        let failed = |error| Error::Store(format!("the log cannot be written: {error}"));
-        let last = self.log.last();
-        if let Some(applied) = applied.filter(|applied| last < Some(*applied)) {
-            self.log.purge(applied).await.map_err(failed)?;
+    /// Applies those entries of an archive that the ledger lacks. They have to follow it without a gap.
+    pub async fn replay(&self, segment: &Segment) -> Result<(), Error> {
+        let (wanted, mut entries) = (self.next_index()?, segment.entries()?);
+        entries.retain(|entry| entry.log_id.index >= wanted);
+        if let Some(found) = entries.first().map(|entry| entry.log_id.index).filter(|found| *found != wanted) {
+            return Err(Error::ArchiveGap { wanted, found });
         }
-        let last = last.max(applied);
-        let voted = self.log.read_vote().await.map_err(failed)?.map_or(0, |vote| vote.leader_id.term);
-        // No leader of the former group has made an entry with this term and this id.
-        let term = voted.max(last.map_or(0, |id| id.leader_id.term)) + 1;
-        self.log.save_vote(&Vote::new(term, identity.node)).await.map_err(failed)?;
-        let log_id = LogId::new(CommittedLeaderId::new(term, identity.node), last.map_or(0, |id| id.index + 1));
-        let only = Membership::new(vec![[identity.node].into()], BTreeMap::from([(identity.node, member)]));
-        let entry = Entry { log_id, payload: EntryPayload::Membership(only) };
-        self.log.blocking_append([entry]).await.map_err(failed)?;
-        Marker::Removed.clear(&self.data_dir)?;
-        self.store.flush().map_err(|error| Error::Store(error.to_string()))?;
-        Ok(group.cluster)
+        self.apply(entries).await
     }
+
+    /// Makes the replica the only member of a new group, whose index and revision are higher by at least `raise`.
+    /// After an interruption the directory may be opened again, and this repeated.
+    pub async fn found_group(mut self, raise: u64) -> Result<Summary, Error> {
+        let members = self.members()?;
+        let address = self.address.take().map_or_else(|| address_of(&members, &self.name), Ok)?;
+        let mut former = Former::load(&self.data_dir)?;
+        former.0.extend(members.nodes().map(|(node, _)| *node));
+        let identity = Identity::new(&self.name);
+        // From here on the replica cannot talk to its former group. It would do harm there with what comes next.
+        Group::new(BTreeMap::new()).store(&self.data_dir)?;
+        identity.store(&self.data_dir)?;
+        former.store(&self.data_dir)?;
+        loop {
+            let entries = self.log.batch(self.next_index()?, u64::MAX)?;
+            if entries.is_empty() {
+                break;
+            }
+            self.apply(entries).await?;
+        }
+        let failed = |error| Error::Store(format!("the log cannot be written: {error}"));
+        let voted = self.log.read_vote().await.map_err(failed)?.map_or(0, |vote| vote.leader_id.term);
+        let term = voted.max(self.summary()?.term) + 1;
+        self.log.save_vote(&Vote::new(term, identity.node)).await.map_err(failed)?;
+        let first = LogId::new(CommittedLeaderId::new(term, identity.node), self.next_index()? + raise);
+        let member = Member { name: identity.name, address };
+        let only = Membership::new(vec![[identity.node].into()], BTreeMap::from([(identity.node, member)]));
+        self.begin_at(&Position { applied: Some(first), membership: StoredMembership::new(Some(first), only) }, raise)?;
+        self.log.purge(first).await.map_err(failed)?;
+        Marker::Removed.clear(&self.data_dir)?;
+        self.summary()
+    }
+
+    /// Writes the new group's first snapshot and installs it. Once it has its name, a start would install it, too.
+    fn begin_at(&self, position: &Position, raise: u64) -> Result<(), Error> {
+        let failed = |error| Error::store("the new group's snapshot", error);
+        let position = position.encode().map_err(|error| Error::Store(error.to_string()))?;
+        let part = self.snapshots.new_part();
+        let info = self.store.write_restored(&part.path, &position, raise).map_err(failed)?;
+        let file = self.snapshots.keep(&part, &meta_of(&info)?)?;
+        self.store.install(&file.path).map(drop).map_err(failed)
+    }
+
+    async fn apply(&self, entries: Vec<Entry>) -> Result<(), Error> {
+        let mut machine = StateMachine::new(self.store.clone(), self.snapshots.clone())?;
+        machine.apply(entries).await.map(drop).map_err(|error| Error::Store(error.to_string()))
+    }
+
+    /// The members at the end of the log.
+    fn members(&self) -> Result<Membership, Error> {
+        let (mut members, mut next) = (self.position()?.membership.membership().clone(), self.next_index()?);
+        loop {
+            let entries = self.log.batch(next, u64::MAX)?;
+            if entries.is_empty() {
+                return Ok(members);
+            }
+            for entry in entries {
+                next = entry.log_id.index + 1;
+                if let EntryPayload::Membership(later) = entry.payload {
+                    members = later;
+                }
+            }
+        }
+    }
+
+    fn position(&self) -> Result<Position, Error> {
+        Position::decode(self.store.position().as_deref())
+    }
+
+    /// The index of the first entry that the ledger lacks.
+    fn next_index(&self) -> Result<u64, Error> {
+        Ok(self.position()?.applied.map_or(0, |id| id.index + 1))
+    }
+}
+
+/// Where a member was. It is found by its name, because an interrupted restore has changed its id.
+fn address_of(members: &Membership, name: &str) -> Result<String, Error> {
+    let own = members.nodes().find(|(_, member)| member.name == name).map(|(_, member)| member.address.clone());
+    own.ok_or_else(|| Error::Config { key: "address", why: format!("is needed: the group had no member {name}") })
 }

@@ -14,9 +14,10 @@ use openraft::{EntryPayload, OptionalSend, Snapshot, StorageIOError};
 use tokio::sync::watch;
 
 use crate::applied::{Applied, Position};
-use crate::divergence::Checkpoints;
+use crate::divergence::{Checkpoints, Marks};
 use crate::error::Error;
 use crate::snapshot::{SnapshotBuilder, SnapshotDir};
+use crate::telemetry::Telemetry;
 use crate::types::{
     Entry, LogId, Proposal, Reply, SnapshotFile, SnapshotMeta, StorageError, StoredMembership, TypeConfig,
 };
@@ -37,6 +38,8 @@ struct Applier {
     position: Position,
     applied: watch::Sender<Applied>,
     checkpoints: Arc<Checkpoints>,
+    marks: Arc<Marks>,
+    telemetry: Arc<Telemetry>,
 }
 
 impl StateMachine {
@@ -51,6 +54,8 @@ impl StateMachine {
             position,
             applied: watch::Sender::new(reached),
             checkpoints: Arc::default(),
+            marks: Arc::default(),
+            telemetry: Arc::default(),
         };
         Ok(StateMachine { store, snapshots, applier: Arc::new(Mutex::new(applier)) })
     }
@@ -69,6 +74,16 @@ impl StateMachine {
     /// The digests of the ledger at some entries since the start.
     pub(crate) fn checkpoints(&self) -> Arc<Checkpoints> {
         self.applier().checkpoints.clone()
+    }
+
+    /// What it reports to. The other parts of its replica report to the same.
+    pub(crate) fn telemetry(&self) -> Arc<Telemetry> {
+        self.applier().telemetry.clone()
+    }
+
+    /// The rows at the latest mark in the log.
+    pub(crate) fn marks(&self) -> Arc<Marks> {
+        self.applier().marks.clone()
     }
 
     fn applier(&self) -> MutexGuard<'_, Applier> {
@@ -92,11 +107,20 @@ impl Applier {
 
     fn apply_payload(&mut self, id: LogId, payload: EntryPayload<TypeConfig>) -> Result<Reply, StorageError> {
         match payload {
-            EntryPayload::Blank => self.advance(id),
+            // Each leader begins its term with one.
+            EntryPayload::Blank => {
+                self.telemetry.metrics.leader_changes.inc();
+                self.advance(id)
+            }
             EntryPayload::Membership(membership) => {
                 tracing::info!(index = id.index, ?membership, "the members changed");
                 self.position.membership = StoredMembership::new(Some(id), membership);
                 self.advance(id)
+            }
+            EntryPayload::Normal(proposal) if proposal.is_mark() => {
+                let reply = self.advance(id)?;
+                self.marks.applied(id.index, self.store.begin_snapshot());
+                Ok(reply)
             }
             EntryPayload::Normal(proposal) => self.apply_proposal(id, &proposal),
         }
@@ -115,6 +139,8 @@ impl Applier {
 
     fn apply_proposal(&self, id: LogId, proposal: &Proposal) -> Result<Reply, StorageError> {
         let (index, term) = (id.index, id.leader_id.term);
+        self.telemetry.traced.record(index, "commit", None);
+        let began = Instant::now();
         let decoded = proposal.decode();
         let (proposed_at, commands) =
             decoded.map_err(|error| StorageIOError::apply(id, &Error::entry(index, error)))?;
@@ -124,6 +150,8 @@ impl Applier {
         let entry = ledger::Entry { index, term, proposed_at, commands };
         let position = self.encoded_position()?;
         let applied = self.store.apply(&entry, &position).map_err(|error| StorageIOError::apply(id, &error))?;
+        self.telemetry.metrics.applied(&applied, began.elapsed());
+        self.telemetry.traced.record(index, "apply", Some(began));
         for change in &applied.changes {
             let (revision, cause, event) = (change.revision, &change.cause, &change.event);
             tracing::debug!(index = id.index, revision, ?cause, ?event, "changed");
@@ -167,7 +195,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { store: self.store.clone(), snapshots: self.snapshots.clone() }
+        SnapshotBuilder { store: self.store.clone(), snapshots: self.snapshots.clone(), telemetry: self.telemetry() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
@@ -180,11 +208,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// (`FollowingHandler::install_full_snapshot`). A replica that ends in between needs the file at its next start.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<SnapshotFile>) -> Result<(), StorageError> {
         let failed = |error: Error| StorageIOError::write_snapshot(Some(meta.signature()), &error);
-        let (store, path) = (self.store.clone(), snapshot.path.clone());
+        let (store, path, began) = (self.store.clone(), snapshot.path.clone(), Instant::now());
         let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
         let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;
         installed.map_err(|error| failed(Error::store("the leader's snapshot", error)))?;
         let mut applier = self.applier();
+        applier.telemetry.metrics.snapshot_install.observe(began.elapsed().as_secs_f64());
         applier.position = Position::decode(self.store.position().as_deref()).map_err(failed)?;
         tracing::info!(index = applier.position.applied.map(|id| id.index), "the ledger was replaced by a snapshot");
         applier.announce();

@@ -47,6 +47,8 @@ pub struct Status {
     pub clock_skew_ms: Option<i64>,
     /// Free space where its data is, in bytes.
     pub free_bytes: u64,
+    /// Whether it leads, and refuses commands because too few voters have room on disk.
+    pub disks_full: bool,
     /// How old a read here may be; see [`Node::staleness`](crate::Node::staleness).
     pub staleness: Option<Duration>,
     /// The members, ordered by name.
@@ -114,6 +116,8 @@ pub struct MemberStatus {
     pub free_bytes: Option<u64>,
     /// Its build when the leader last asked. Only the leader knows it.
     pub build: Option<Build>,
+    /// Whether this replica has learned since its start that the member's ledger differs from the majority's.
+    pub diverged: bool,
 }
 
 /// The build that a replica runs.

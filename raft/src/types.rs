@@ -10,6 +10,8 @@ use holdfast_statemachine::codec::{self, CodecError, Kind};
 use holdfast_statemachine::{Command, Millis, Outcome, Rejection, Revision};
 use serde::{Deserialize, Serialize};
 
+use crate::telemetry::Traces;
+
 /// A replica's id. It is random and kept in the data directory, and it is never used again after that data is lost.
 pub type NodeId = u64;
 
@@ -76,11 +78,13 @@ pub struct Proposal {
     /// Set when the entry is given to the log; from then on it may be committed. Only the replica that proposed the
     /// entry has this flag.
     pub(crate) logged: Option<Arc<AtomicBool>>,
+    /// The traces of the requests whose commands these are. Only that replica has them, too.
+    pub(crate) traces: Traces,
 }
 
 impl From<Bytes> for Proposal {
     fn from(bytes: Bytes) -> Proposal {
-        Proposal { bytes, logged: None }
+        Proposal { bytes, logged: None, traces: Traces::default() }
     }
 }
 
@@ -100,6 +104,15 @@ impl Proposal {
     /// `proposed_at` is the leader's time. The commands are applied in this order.
     pub(crate) fn encode(proposed_at: Millis, commands: &[&Command]) -> Result<Proposal, CodecError> {
         codec::encode(Kind::LogEntry, &(proposed_at, commands)).map(Proposal::from)
+    }
+
+    /// An entry without bytes, at which the members' rows are compared. It changes no row.
+    pub(crate) fn mark() -> Proposal {
+        Bytes::new().into()
+    }
+
+    pub(crate) fn is_mark(&self) -> bool {
+        self.bytes.is_empty()
     }
 
     pub(crate) fn decode(&self) -> Result<(Millis, Vec<Command>), CodecError> {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use crate::config::NodeConfig;
 use crate::data_dir::Group;
 use crate::deadline::millis;
-use crate::divergence::{Comparison, FileCheck};
+use crate::divergence::{Comparison, FileCheck, RowSurvey};
 use crate::election::{Leadership, PreVote};
 use crate::error::Error;
 use crate::housekeeping::Housekeeping;
 use crate::leader_lease::LeaderLease;
-use crate::member_change::{ChangeRouter, LeadershipTransfer, MemberChanger, Removal};
+use crate::member_change::{ChangeRouter, LeadershipTransfer, MemberChanger, Removal, Succession};
 use crate::members::Members;
 use crate::peer::Network;
 use crate::proposal::{DueEntries, GroupCommit, Proposer};
@@ -53,6 +53,7 @@ impl Replica {
             applied: self.applied.clone(),
             started: self.started,
             raft: Arc::downgrade(&self.raft),
+            telemetry: self.telemetry.clone(),
         };
         let config = Arc::new(raft_config(&self.config)?);
         let raft = Raft::new(self.node(), config, network, self.log.clone(), machine).await;
@@ -99,8 +100,10 @@ impl Wiring<'_> {
         tasks.spawn(pre_vote.clone().stand_when_due());
         tasks.spawn(housekeeping.run());
         tasks.spawn(self.removal().watch());
+        tasks.spawn(self.succession().watch());
         tasks.spawn(self.due_entries(&group_commit).run());
         tasks.spawn(self.file_check().run());
+        tasks.spawn(comparison.clone().run(replica.store.clone(), replica.config.timings.row_check));
         let Wiring { raft, members, leadership, .. } = self;
         Running { raft, members, leadership, pre_vote, group_commit, proposer, reads, member_changes, comparison }
     }
@@ -153,6 +156,7 @@ impl Wiring<'_> {
             leadership: self.leadership.clone(),
             contact: replica.contact.clone(),
             appending: replica.appending.clone(),
+            voted: tokio::sync::Mutex::default(),
             peers: replica.peers.clone(),
             lifecycle: replica.lifecycle.clone(),
             timings: replica.config.timings.clone(),
@@ -163,7 +167,20 @@ impl Wiring<'_> {
 
     fn comparison(&self) -> Comparison {
         let replica = self.replica;
+        let rows = RowSurvey {
+            node: replica.node(),
+            raft: self.raft.clone(),
+            members: self.members.clone(),
+            peers: replica.peers.clone(),
+            leadership: self.leadership.clone(),
+            watermark: replica.watermark.clone(),
+            applied: replica.applied.clone(),
+            marks: replica.marks.clone(),
+            turn: tokio::sync::Mutex::default(),
+        };
         Comparison {
+            rows,
+            diverged: std::sync::Mutex::default(),
             checkpoints: replica.checkpoints.clone(),
             members: self.members.clone(),
             peers: replica.peers.clone(),
@@ -208,6 +225,19 @@ impl Wiring<'_> {
             contact: replica.contact.clone(),
             lifecycle: replica.lifecycle.clone(),
             timings: replica.config.timings.clone(),
+        }
+    }
+
+    fn succession(&self) -> Succession {
+        let replica = self.replica;
+        Succession {
+            node: replica.node(),
+            name: replica.config.name.clone(),
+            data_dir: replica.config.data_dir.clone(),
+            raft: self.raft.clone(),
+            inviter: replica.inviter(),
+            contact: replica.contact.clone(),
+            lifecycle: replica.lifecycle.clone(),
         }
     }
 

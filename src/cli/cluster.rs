@@ -1,20 +1,17 @@
-//! The verbs for the group of replicas: `status`, `member`, `leader`, `snapshot`, `check`.
+//! The verbs for the group of replicas: `status`, `member`, `leader`, `check`.
 
-use std::io::Write;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
-use futures::future::join_all;
 use holdfast::wire::words::counted;
-use holdfast_api::{Client, ClientError, v1};
-use prost::{Message, Name};
-use serde::Serialize;
+use holdfast_api::{Client, v1};
 
+use super::answers::Answers;
 use super::arguments::ClientArguments;
 use super::kubernetes;
 use super::output::{self, Json};
+use super::overview;
 use super::table::Table;
 use crate::failure::Failure;
 
@@ -84,107 +81,25 @@ pub enum LeaderVerb {
     },
 }
 
-/// The answers of all endpoints, each for itself.
-struct Answers<T> {
-    answered: Vec<(String, T)>,
-    unreachable: Vec<Silent>,
+const STATUS: [&str; 11] =
+    ["REPLICA", "ENDPOINT", "ROLE", "TERM", "APPLIED", "LAG", "SNAPSHOT", "REVISION", "DIGEST", "FREE DISK", "RULES"];
+
+/// See `holdfast status --help`.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct StatusArgs {
+    /// List all objects with problems that the bridge has kept, and not only three of each sort
+    #[arg(long)]
+    all: bool,
 }
-
-/// An endpoint that did not answer.
-#[derive(Serialize)]
-struct Silent {
-    endpoint: String,
-    why: String,
-}
-
-impl<T: Message + Name> Answers<T> {
-    /// Asks each endpoint for itself. Fails only if none answers.
-    async fn of(
-        arguments: &ClientArguments,
-        ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
-    ) -> Result<Answers<T>, Failure> {
-        let clients = arguments.group().await?.each()?;
-        let one = async |(_, client): &(String, Client)| ask(client).await;
-        let answers = join_all(clients.iter().map(one)).await;
-        let (mut answered, mut unreachable, mut last) = (Vec::new(), Vec::new(), None);
-        for ((endpoint, _), answer) in clients.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => answered.push((endpoint, answer)),
-                Err(error) => {
-                    let why = match &error {
-                        ClientError::Unreachable { tried } if tried.len() == 1 => tried[0].1.clone(),
-                        error => error.to_string(),
-                    };
-                    unreachable.push(Silent { endpoint, why });
-                    last = Some(error);
-                }
-            }
-        }
-        match last {
-            Some(ClientError::Unreachable { .. }) if answered.is_empty() => {
-                let tried = unreachable.into_iter().map(|silent| (silent.endpoint, silent.why)).collect();
-                Err(ClientError::Unreachable { tried }.into())
-            }
-            Some(error) if answered.is_empty() => Err(error.into()),
-            _ => Ok(Answers { answered, unreachable }),
-        }
-    }
-
-    /// Prints a line for each answer, and the endpoints that did not answer; for programs, all of it.
-    fn print(
-        &self,
-        arguments: &ClientArguments,
-        headers: &[&str],
-        line: impl Fn(&str, &T) -> Vec<String>,
-    ) -> Result<(), Failure> {
-        /// Its fields, with the endpoint in front.
-        #[derive(Serialize)]
-        struct Item<'a> {
-            endpoint: &'a str,
-            #[serde(flatten)]
-            fields: Json,
-        }
-        #[derive(Serialize)]
-        struct Whole<'a> {
-            items: Vec<Item<'a>>,
-            unreachable: &'a [Silent],
-        }
-        if !arguments.for_people() {
-            let items =
-                self.answered.iter().map(|(endpoint, answer)| Item { endpoint, fields: Json::of(answer) }).collect();
-            return output::value(arguments.output, &Whole { items, unreachable: &self.unreachable });
-        }
-        let mut table = Table::new(headers);
-        self.answered.iter().for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
-        output::say(table)?;
-        for Silent { endpoint, why } in &self.unreachable {
-            output::remark(format_args!("{endpoint} does not answer: {why}"));
-        }
-        Ok(())
-    }
-}
-
-const STATUS: [&str; 11] = [
-    "REPLICA",
-    "ENDPOINT",
-    "ROLE",
-    "TERM",
-    "COMMITTED",
-    "APPLIED",
-    "SNAPSHOT",
-    "REVISION",
-    "DIGEST",
-    "FREE DISK",
-    "RULES",
-];
 
 /// Runs `status`.
-pub async fn status(arguments: &ClientArguments) -> Result<(), Failure> {
+pub async fn status(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Failure> {
     let answers = Answers::of(arguments, async |client| client.status(v1::StatusRequest {}).await).await?;
     if arguments.for_people() {
         let group = answers.answered.iter().map(|(_, it)| &it.cluster_id).find(|id| !id.is_empty());
         output::say(format_args!("cluster {}", group.map_or("not formed yet", String::as_str)))?;
     }
+    let committed = answers.answered.iter().map(|(_, it)| it.committed_index).max().unwrap_or_default();
     answers.print(arguments, &STATUS, |endpoint, it| {
         let rules = it.rules.clone().unwrap_or_default();
         vec![
@@ -192,8 +107,8 @@ pub async fn status(arguments: &ClientArguments) -> Result<(), Failure> {
             endpoint.to_owned(),
             it.role.clone(),
             it.term.to_string(),
-            it.committed_index.to_string(),
             it.applied_index.to_string(),
+            committed.saturating_sub(it.applied_index).to_string(),
             it.snapshot_index.map(|index| index.to_string()).unwrap_or_default(),
             it.revision.to_string(),
             it.digest.chars().take(16).collect(),
@@ -206,6 +121,9 @@ pub async fn status(arguments: &ClientArguments) -> Result<(), Failure> {
         output::say(format_args!("the first certificate of a replica expires at {at}: that of {name}"))?;
     }
     let newest = answers.answered.iter().map(|(_, it)| it).max_by_key(|it| it.applied_index);
+    if let Some(it) = newest.filter(|_| arguments.for_people()) {
+        output::say(overview::lines(it).join("\n"))?;
+    }
     if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.for_people()) {
         let addresses = counted(it.lost_pod_addresses, "address is", "addresses are");
         output::say(format_args!("{addresses} kept for Pods that are gone and may still run"))?;
@@ -215,7 +133,7 @@ pub async fn status(arguments: &ClientArguments) -> Result<(), Failure> {
             output::say(format_args!("newer rules are not in force: {held_back}"))?;
         }
         if let Some(bridge) = &it.kubernetes {
-            kubernetes::print(bridge, &it.name)?;
+            kubernetes::print(&if args.all { bridge.clone() } else { kubernetes::shortened(bridge) }, &it.name)?;
         }
         for warning in &it.warnings {
             output::say(format_args!("warning from {}: {warning}", it.name))?;
@@ -284,35 +202,6 @@ async fn elected(arguments: &ClientArguments, client: &Client) -> Result<String,
     }
 }
 
-/// See `holdfast snapshot --help`.
-#[derive(Args, Clone, Debug)]
-pub struct SnapshotArgs {
-    /// Save a snapshot of the first replica that answers to this file
-    #[arg(long, value_name = "FILE")]
-    save: Option<PathBuf>,
-}
-
-/// Writes a snapshot to a file, which gets its name when it is whole.
-async fn save(client: &Client, path: &Path) -> Result<(), Failure> {
-    let mut parts = client.snapshot_save().await?;
-    let part = path.with_added_extension("part");
-    let mut file = std::fs::File::create(&part)?;
-    while let Some(next) = parts.message().await.map_err(|status| Failure::Replica(status.message().to_owned()))? {
-        file.write_all(&next.data)?;
-    }
-    file.sync_all()?;
-    Ok(std::fs::rename(part, path)?)
-}
-
-/// Runs `snapshot`.
-pub async fn snapshot(arguments: &ClientArguments, args: SnapshotArgs) -> Result<(), Failure> {
-    if let Some(path) = args.save {
-        return save(&arguments.client().await?, &path).await;
-    }
-    let answers = Answers::of(arguments, async |client| client.snapshot(v1::SnapshotRequest {}).await).await?;
-    answers.print(arguments, &["ENDPOINT", "INDEX"], |endpoint, it| vec![endpoint.to_owned(), it.index.to_string()])
-}
-
 /// The findings of a replica. Digests that differ, from its own rows or from another replica at the same index, are
 /// findings, too.
 fn wrong<'a>(it: &v1::CheckResponse, all: impl IntoIterator<Item = &'a v1::CheckResponse>) -> Vec<String> {
@@ -327,14 +216,28 @@ fn wrong<'a>(it: &v1::CheckResponse, all: impl IntoIterator<Item = &'a v1::Check
 
 /// Runs `check`.
 pub async fn check(arguments: &ClientArguments) -> Result<(), Failure> {
-    let answers = Answers::of(arguments, async |client| client.check(v1::CheckRequest {}).await).await?;
+    let mut answers = Answers::of(arguments, async |client| client.check(v1::CheckRequest {}).await).await?;
+    let compared = arguments.client().await?.compare(v1::CompareRequest {}).await;
+    answers.group = compared.as_ref().ok().map(Json::of);
     let all = || answers.answered.iter().map(|(_, it)| it);
     answers.print(arguments, &["REPLICA", "ENDPOINT", "INDEX", "REVISION", "DIGEST", "FINDINGS"], |endpoint, it| {
         let (index, revision, findings) = (it.index, it.revision, wrong(it, all()).len());
         let numbers = [index.to_string(), revision.to_string(), it.digest.clone(), findings.to_string()];
         [vec![it.name.clone(), endpoint.to_owned()], numbers.to_vec()].concat()
     })?;
-    let wrong: Vec<String> = all().flat_map(|it| wrong(it, all())).collect();
+    let mut wrong: Vec<String> = all().flat_map(|it| wrong(it, all())).collect();
+    match compared {
+        Ok(v1::CompareResponse { index, alike, differing, unknown }) => {
+            if arguments.for_people() {
+                output::say(format_args!("these have the same rows at entry {index}: {}", alike.join(", ")))?;
+                for (name, why) in unknown {
+                    output::remark(format_args!("{name} was not compared: {why}"));
+                }
+            }
+            wrong.extend(differing.iter().map(|(name, how)| format!("{name}: {how}")));
+        }
+        Err(error) => wrong.push(format!("the members were not compared: {error}")),
+    }
     if wrong.is_empty() { Ok(()) } else { Err(Failure::Refused(wrong.join("\n"))) }
 }
 

@@ -1,10 +1,16 @@
 //! `holdfast egress`.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
 use clap::Subcommand;
 use holdfast_api::{Client, v1};
+use serde_json::json;
 
 use super::arguments::{ClientArguments, Reading};
-use super::list_view::{self, Fetched, ListOptions, ListView};
+use super::gateway::{self, Describable, UNKNOWN};
+use super::list_view::{Fetched, ListOptions, ListView};
+use super::output::{Json, ToJson};
 use crate::failure::Failure;
 
 /// See `holdfast egress --help`.
@@ -46,6 +52,63 @@ impl ListView for v1::Egress {
     }
 }
 
+/// An Egress, and what is realised of each of its addresses.
+pub struct RealisedEgress {
+    egress: v1::Egress,
+    realised: Vec<Option<v1::RealisedAddress>>,
+}
+
+impl Describable for v1::Egress {
+    type Described = RealisedEgress;
+
+    fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<RealisedEgress> {
+        let mut all: HashMap<(String, String), v1::RealisedAddress> =
+            description.addresses.into_iter().map(|it| ((it.egress.clone(), it.address.clone()), it)).collect();
+        let one = |egress: v1::Egress| {
+            let find = |it: &v1::EgressAddress| all.remove(&(egress.name.clone(), it.address.clone()?));
+            let realised = egress.addresses.iter().map(find).collect();
+            RealisedEgress { egress, realised }
+        };
+        items.into_iter().map(one).collect()
+    }
+}
+
+impl ToJson for RealisedEgress {
+    fn to_json(&self) -> Json {
+        let mut value = json!(Json::of(&self.egress));
+        for (position, realised) in self.realised.iter().enumerate() {
+            if let Some(realised) = realised {
+                value["addresses"][position]["realised"] = json!(Json::of(realised));
+            }
+        }
+        Json::Joined(value)
+    }
+}
+
+impl ListView for RealisedEgress {
+    const HEADERS: &'static [&'static str] =
+        &["EGRESS", "IP", "DECIDED", "POOL", "STATE", "REALISED", "SINCE", "PACKETS", "WHY"];
+    const METER: Option<&'static str> = Some("PACKETS");
+    const REFRESH: Option<Duration> = Some(gateway::REFRESH);
+
+    fn id(&self) -> String {
+        self.egress.id()
+    }
+
+    fn lines(&self) -> Vec<Vec<String>> {
+        let mut lines = self.egress.lines();
+        for ((line, decided), realised) in lines.iter_mut().zip(&self.egress.addresses).zip(&self.realised) {
+            let v1::RealisedAddress { node, since, packets, why_not, .. } = realised.clone().unwrap_or_default();
+            let packets = if node.is_empty() { String::new() } else { packets.to_string() };
+            let node = if realised.is_none() && decided.address.is_some() { UNKNOWN.to_owned() } else { node };
+            // The ledger's reason is the last cell, and counts unless the gateway has one.
+            let why = line.pop().filter(|_| why_not.is_empty()).unwrap_or(why_not);
+            line.extend([node, since, packets, why]);
+        }
+        lines
+    }
+}
+
 /// The Egresses that a request names, from all pages.
 pub async fn fetch(client: &Client, request: v1::ListEgressesRequest, reading: Reading) -> Fetched<v1::Egress> {
     let page = async |read| {
@@ -61,12 +124,48 @@ pub async fn run(arguments: &ClientArguments, verb: EgressVerb) -> Result<(), Fa
         EgressVerb::List { node, pool, options } => {
             let request = v1::ListEgressesRequest { node, pool, ..v1::ListEgressesRequest::default() };
             let fetch = async |client: &Client| fetch(client, request.clone(), options.reading).await;
-            list_view::list(arguments, options, fetch).await
+            gateway::list(arguments, options, fetch).await
         }
         EgressVerb::Get { name, reading } => {
             let request = v1::ListEgressesRequest { name: name.clone(), ..v1::ListEgressesRequest::default() };
-            let found = fetch(&arguments.client().await?, request, reading).await?;
-            list_view::get(arguments, reading, ("Egress", &name), found)
+            let fetch = async |client: &Client| fetch(client, request.clone(), reading).await;
+            gateway::get(arguments, reading, ("Egress", &name), fetch).await
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_address_shows_what_is_realised_or_why_it_is_not() {
+        let decided = [("::1", "a", ""), ("::2", "a", ""), ("::3", "", "2 NoAgent"), ("::4", "a", "")];
+        let decided = decided.map(|(address, node, why)| v1::EgressAddress {
+            address: Some(address.into()),
+            node: Some(node.into()),
+            why: why.into(),
+            ..v1::EgressAddress::default()
+        });
+        let realised = [("::3", "", ""), ("::2", "", "a host answers"), ("::1", "b", "")];
+        let realised = realised.map(|(address, node, why_not)| v1::RealisedAddress {
+            egress: "web".into(),
+            address: address.into(),
+            node: node.into(),
+            why_not: why_not.into(),
+            since: "noon".into(),
+            packets: 7,
+            ..v1::RealisedAddress::default()
+        });
+        let egress = v1::Egress { name: "web".into(), addresses: decided.into(), ..v1::Egress::default() };
+        let description = v1::DescribeResponse { addresses: realised.into(), ..v1::DescribeResponse::default() };
+        let shown = v1::Egress::join(vec![egress], description).remove(0);
+        let lines: Vec<String> = shown.lines().iter().map(|line| line[1..].join("|")).collect();
+        let expected =
+            ["::1|a|||b|noon|7|", "::2|a||||noon||a host answers", "::3|||||noon||2 NoAgent", "::4|a|||unknown|||"];
+        assert_eq!(lines, expected);
+        let value = json!(shown.to_json());
+        assert_eq!(value["addresses"][0]["realised"]["packets"], 7);
+        assert_eq!(value["addresses"][3].get("realised"), None);
     }
 }

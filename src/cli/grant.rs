@@ -112,7 +112,8 @@ impl ListView for v1::HeldAddress {
     }
 }
 
-async fn fetch(client: &Client, of: &[v1::Reference], reading: Reading) -> Fetched<v1::HeldAddress> {
+/// The held addresses that concern all of these, ascending.
+pub async fn fetch(client: &Client, of: &[v1::Reference], reading: Reading) -> Fetched<v1::HeldAddress> {
     let page = async |read| {
         let answer = client.list_addresses(v1::ListAddressesRequest { read, of: of.to_vec() }).await?;
         Ok((answer.header, answer.items, answer.next_page_token))

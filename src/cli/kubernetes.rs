@@ -9,6 +9,20 @@ use holdfast_api::v1;
 use super::output::say;
 use crate::failure::Failure;
 
+/// How many objects of each list fit on one screen with all else.
+const SHORT: usize = 3;
+
+/// The same state with only the first objects of each list.
+pub fn shortened(whole: &v1::KubernetesStatus) -> v1::KubernetesStatus {
+    let mut short = whole.clone();
+    short.failures.truncate(SHORT);
+    short.refused.truncate(SHORT);
+    short.conflicts.truncate(SHORT);
+    short.passed_over.truncate(SHORT);
+    short.contested.truncate(SHORT);
+    short
+}
+
 /// Prints the state of this replica's bridge, if it works or has adopted objects.
 pub fn print(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failure> {
     if it.phase == "following" {
@@ -42,7 +56,7 @@ pub fn print(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failure> {
     }
     more(it.refused_total, it.refused.len(), "refused")?;
     for conflict in &it.conflicts {
-        say(format_args!("  conflict on the first start: {conflict}"))?;
+        say(format_args!("  conflict in the adoption: {conflict}"))?;
     }
     more(it.conflicts_total, it.conflicts.len(), "conflicts")?;
     print_passed_over(it)?;
@@ -74,7 +88,7 @@ fn print_work(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failure> {
 
 fn print_passed_over(it: &v1::KubernetesStatus) -> Result<(), Failure> {
     for passed_over in &it.passed_over {
-        say(format_args!("  passed over on the first start: {}: {}", passed_over.object, passed_over.why))?;
+        say(format_args!("  passed over in the adoption: {}: {}", passed_over.object, passed_over.why))?;
     }
     more(it.passed_over_total, it.passed_over.len(), "passed over")
 }
@@ -82,7 +96,7 @@ fn print_passed_over(it: &v1::KubernetesStatus) -> Result<(), Failure> {
 fn more(total: u64, listed: usize, what: &str) -> Result<(), Failure> {
     match total.saturating_sub(listed as u64) {
         0 => Ok(()),
-        left => say(format_args!("  and {left} more {what}: see the Events or the log")),
+        left => say(format_args!("  and {left} more {what}: see --all, the Events or the log")),
     }
 }
 

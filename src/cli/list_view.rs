@@ -6,12 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::client::Watch;
 use holdfast_api::{Client, ClientError, v1};
-use prost::{Message, Name};
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use super::arguments::{ClientArguments, Reading};
-use super::output::{self, Format, Items, Json};
+use super::output::{self, Format, Items, ToJson};
 use super::table::Table;
 use crate::failure::Failure;
 
@@ -19,9 +18,13 @@ use crate::failure::Failure;
 const AGAIN: Duration = Duration::from_millis(250);
 
 /// How the items of a list are shown.
-pub trait ListView: Message + Name {
+pub trait ListView: ToJson {
     /// The columns.
     const HEADERS: &'static [&'static str];
+    /// The column that changes all the time, if there is one. `--watch` prints no line for that alone.
+    const METER: Option<&'static str> = None;
+    /// How often `--watch` reads a list that changes without the ledger.
+    const REFRESH: Option<Duration> = None;
 
     /// Its name, unique in the list.
     fn id(&self) -> String;
@@ -80,7 +83,18 @@ pub async fn list<T: ListView>(
     fetch: impl AsyncFn(&Client) -> Fetched<T>,
 ) -> Result<(), Failure> {
     let client = arguments.client().await?;
-    let (header, items) = fetch(&client).await?;
+    let first = fetch(&client).await?;
+    show(arguments, options, &client, first, fetch).await
+}
+
+/// The same for a list whose first reading is made.
+pub async fn show<T: ListView>(
+    arguments: &ClientArguments,
+    options: ListOptions,
+    client: &Client,
+    (header, items): (v1::Header, Vec<T>),
+    fetch: impl AsyncFn(&Client) -> Fetched<T>,
+) -> Result<(), Failure> {
     options.reading.remark(&header);
     let table = table(&items);
     let mut widths = table.widths(&[]);
@@ -88,7 +102,7 @@ pub async fn list<T: ListView>(
         Format::Table if items.is_empty() && !options.watch => output::remark("none found"),
         Format::Table => output::say(table.text(&widths, true))?,
         Format::Json if options.watch => {
-            items.iter().try_for_each(|item| Seen { change: "present", item: Json::of(item) }.print(Format::Json))?;
+            items.iter().try_for_each(|item| Seen { change: "present", item: item.to_json() }.print(Format::Json))?;
         }
         format => output::value(format, &Items::new(&header, &items))?,
     }
@@ -99,15 +113,11 @@ pub async fn list<T: ListView>(
     let mut seen = header.revision;
     let mut watch = client.watch(v1::WatchRequest { after_revision: Some(seen), ..v1::WatchRequest::default() });
     loop {
-        let again = Instant::now() + AGAIN;
-        changed(&mut watch, seen).await?;
-        // Changes that follow soon are shown by the same reading.
-        while Instant::now() < again
-            && let Ok(next) = timeout_at(again, watch.next()).await
-        {
-            next?;
+        match T::REFRESH {
+            Some(period) => tokio::time::sleep(period).await,
+            None => changed(&mut watch, seen).await?,
         }
-        let (header, items) = fetch(&client).await?;
+        let (header, items) = fetch(client).await?;
         seen = header.revision;
         widths = follow(arguments.output, &shown, &items, &widths)?;
         shown = by_id(&items);
@@ -116,12 +126,27 @@ pub async fn list<T: ListView>(
 
 /// Waits for a change that a list read at this revision does not show.
 async fn changed(watch: &mut Watch, seen: u64) -> Result<(), ClientError> {
+    let again = Instant::now() + AGAIN;
     while watch.next().await?.changes.last().is_none_or(|change| change.revision <= seen) {}
+    // Changes that follow soon are shown by the same reading.
+    while Instant::now() < again
+        && let Ok(next) = timeout_at(again, watch.next()).await
+    {
+        next?;
+    }
     Ok(())
 }
 
+/// The cells of an item whose change is worth a line.
+fn compared<T: ListView>(item: &T) -> Vec<Vec<String>> {
+    let without_meter = |line: Vec<String>| -> Vec<String> {
+        line.into_iter().zip(T::HEADERS).filter(|(_, name)| Some(**name) != T::METER).map(|(cell, _)| cell).collect()
+    };
+    item.lines().into_iter().map(without_meter).collect()
+}
+
 fn by_id<T: ListView>(items: &[T]) -> BTreeMap<String, Vec<Vec<String>>> {
-    items.iter().map(|item| (item.id(), item.lines())).collect()
+    items.iter().map(|item| (item.id(), compared(item))).collect()
 }
 
 /// Prints what differs from the list shown before. Returns the new widths of the columns.
@@ -132,9 +157,9 @@ fn follow<T: ListView>(
     widths: &[usize],
 ) -> Result<Vec<usize>, Failure> {
     let mut table = Table::new(T::HEADERS);
-    for item in items.iter().filter(|item| shown.get(&item.id()) != Some(&item.lines())) {
+    for item in items.iter().filter(|item| shown.get(&item.id()) != Some(&compared(*item))) {
         if format != Format::Table {
-            Seen { change: "changed", item: Json::of(item) }.print(format)?;
+            Seen { change: "changed", item: item.to_json() }.print(format)?;
         }
         item.lines().into_iter().for_each(|line| table.push(line));
     }

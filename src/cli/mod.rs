@@ -1,5 +1,6 @@
 //! The verbs that ask a running group.
 
+mod answers;
 mod apply;
 mod arguments;
 mod cluster;
@@ -8,6 +9,7 @@ mod egress;
 mod entrances;
 mod explain;
 mod export;
+mod gateway;
 mod grant;
 mod history;
 mod kubernetes;
@@ -16,12 +18,16 @@ mod names;
 mod node;
 mod operate;
 mod output;
+mod overview;
+mod pictures;
 mod pool;
 mod port_forward;
 mod preflight;
 mod proposal;
 mod reservation;
+mod restore;
 mod settings;
+mod snapshot;
 mod table;
 mod watch;
 
@@ -87,8 +93,8 @@ Examples:
     Apply(Client<apply::ApplyArgs>),
     /// Print every IPPool, ExternalIPPool and Egress as Kubernetes will hold them
     Export(Client<export::ExportArgs>),
-    /// Show the state of each replica
-    Status(Client<Nothing>),
+    /// Show the state of each replica, what runs out and what waits
+    Status(Client<cluster::StatusArgs>),
     /// Pools: ranges of addresses, and how much of each is used
     Pool(Noun<pool::PoolVerb>),
     /// Reservations: the addresses of StatefulSets
@@ -144,13 +150,20 @@ longer kept, it fails with exit code 1.")]
     Member(Noun<cluster::MemberVerb>),
     /// The group's leader
     Leader(Noun<cluster::LeaderVerb>),
-    /// Take a snapshot on each endpoint, or save one to a file as a backup
-    #[command(after_help = "\
+    /// Snapshots: save one as a backup, inspect it, and restore a group from it
+    #[command(
+        subcommand,
+        after_help = "\
 Examples:
-  holdfast snapshot --save backup.snapshot
-  holdfast restore --from backup.snapshot --data-dir DIR --name a --address 10.0.0.1:7601")]
-    Snapshot(Client<cluster::SnapshotArgs>),
-    /// Check the ledger's invariants on each endpoint, and compare the digests
+  holdfast snapshot save backup.snapshot
+  holdfast snapshot inspect backup.snapshot
+  holdfast snapshot restore backup.snapshot --data-dir DIR --name a
+  holdfast snapshot restore --archive s3://backups/holdfast --data-dir DIR --name a"
+    )]
+    Snapshot(snapshot::SnapshotVerb),
+    /// Make a new group out of what one replica has, if the majority of its group is lost
+    Recover(restore::RecoverArgs),
+    /// Check the ledger's invariants on each endpoint, and compare the rows of all members
     Check(Client<Nothing>),
     /// Say whether a Kubernetes cluster is fit for a group, and what to do where it is not
     #[command(after_help = "\
@@ -175,7 +188,7 @@ impl Verb {
         match self {
             Verb::Apply(it) => apply::run(&it.arguments, it.verb).await,
             Verb::Export(it) => export::run(&it.arguments, it.verb).await,
-            Verb::Status(it) => cluster::status(&it.arguments).await,
+            Verb::Status(it) => cluster::status(&it.arguments, it.verb).await,
             Verb::Pool(it) => pool::run(&it.arguments, it.verb).await,
             Verb::Reservation(it) => reservation::run(&it.arguments, it.verb).await,
             Verb::Egress(it) => egress::run(&it.arguments, it.verb).await,
@@ -193,7 +206,8 @@ impl Verb {
             Verb::Settings(it) => settings::run(&it.arguments, it.verb).await,
             Verb::Member(it) => cluster::member(&it.arguments, it.verb).await,
             Verb::Leader(it) => cluster::leader(&it.arguments, it.verb).await,
-            Verb::Snapshot(it) => cluster::snapshot(&it.arguments, it.verb).await,
+            Verb::Snapshot(verb) => snapshot::run(verb).await,
+            Verb::Recover(args) => restore::recover(args).await,
             Verb::Check(it) => cluster::check(&it.arguments).await,
             Verb::Preflight(args) => preflight::run(args).await,
             Verb::Crds { group } => say(holdfast_bridge::crds::yaml(group.as_deref())?.trim_end()),

@@ -1,14 +1,21 @@
 //! `holdfast node`.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
 use clap::Subcommand;
 use holdfast::wire::words::short_id;
 use holdfast_api::v1::command::Action;
 use holdfast_api::{Client, v1};
+use serde_json::json;
 
 use super::arguments::{ClientArguments, Reading};
+use super::gateway::{self, Describable, UNKNOWN};
 use super::list_view::{self, Fetched, ListOptions, ListView};
+use super::output::{Json, ToJson};
 use super::proposal::operate;
 use super::table::Table;
+use super::{output, pictures};
 use crate::failure::Failure;
 
 /// See `holdfast node --help`.
@@ -23,6 +30,11 @@ pub enum NodeVerb {
     Get {
         /// Its name
         name: String,
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// Draw how many Egress addresses each Node carries
+    Load {
         #[command(flatten)]
         reading: Reading,
     },
@@ -66,6 +78,60 @@ impl ListView for v1::Node {
             table.push(vec![it.address.clone(), egress, pinned, it.epoch.unwrap_or_default().to_string()]);
         }
         Some(table)
+    }
+}
+
+/// A Node, and the session of its agent.
+pub struct NodeWithSession {
+    node: v1::Node,
+    session: Option<v1::NodeSession>,
+}
+
+impl Describable for v1::Node {
+    type Described = NodeWithSession;
+
+    fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<NodeWithSession> {
+        let v1::DescribeResponse { enabled, sessions, .. } = description;
+        let mut all: HashMap<String, v1::NodeSession> = sessions.into_iter().map(|it| (it.node.clone(), it)).collect();
+        let one = |node: v1::Node| {
+            let none = || v1::NodeSession { node: node.name.clone(), state: "none".into(), ..Default::default() };
+            let session = enabled.then(|| all.remove(&node.name).unwrap_or_else(none));
+            NodeWithSession { node, session }
+        };
+        items.into_iter().map(one).collect()
+    }
+}
+
+impl ToJson for NodeWithSession {
+    fn to_json(&self) -> Json {
+        let mut value = json!(Json::of(&self.node));
+        if let Some(session) = &self.session {
+            value["session"] = json!(Json::of(session));
+        }
+        Json::Joined(value)
+    }
+}
+
+impl ListView for NodeWithSession {
+    const HEADERS: &'static [&'static str] =
+        &["NODE", "STATE", "EGRESS-IPS", "CAPACITY", "AGENT", "SOURCE", "SESSION", "LEASE", "TROUBLE"];
+    const METER: Option<&'static str> = Some("LEASE");
+    const REFRESH: Option<Duration> = Some(gateway::REFRESH);
+
+    fn id(&self) -> String {
+        self.node.id()
+    }
+
+    fn lines(&self) -> Vec<Vec<String>> {
+        let unknown = || v1::NodeSession { state: UNKNOWN.into(), ..Default::default() };
+        let v1::NodeSession { state, lease_left_ms, trouble, .. } = self.session.clone().unwrap_or_else(unknown);
+        let left = Duration::from_millis(lease_left_ms);
+        let lease = if left.is_zero() { String::new() } else { format!("{:.1}s", left.as_secs_f64()) };
+        vec![self.node.lines().into_iter().flatten().chain([state, lease, trouble]).collect()]
+    }
+
+    fn details(&self) -> Option<Table> {
+        self.node.details()
     }
 }
 
@@ -113,15 +179,40 @@ pub async fn fetch(client: &Client, name: &str, reading: Reading) -> Fetched<v1:
 pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Failure> {
     match verb {
         NodeVerb::List { options } => {
-            list_view::list(arguments, options, async |client| fetch(client, "", options.reading).await).await
+            gateway::list(arguments, options, async |client| fetch(client, "", options.reading).await).await
         }
         NodeVerb::Get { name, reading } => {
-            let found = fetch(&arguments.client().await?, &name, reading).await?;
-            list_view::get(arguments, reading, ("Node", &name), found)
+            gateway::get(arguments, reading, ("Node", &name), async |client| fetch(client, &name, reading).await).await
+        }
+        NodeVerb::Load { reading } => {
+            let (header, nodes) = fetch(&arguments.client().await?, "", reading).await?;
+            reading.remark(&header);
+            if arguments.for_people() {
+                output::say(pictures::node_load(&nodes))
+            } else {
+                output::value(arguments.output, &output::Items::new(&header, &nodes))
+            }
         }
         NodeVerb::Attachments { name, options } => {
             list_view::list(arguments, options, async |client| attachments(client, &name, options.reading).await).await
         }
         NodeVerb::Fence { name } => operate(arguments, Action::Fence(v1::Fence { node: name })).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_shows_its_session_or_that_it_has_none() {
+        let nodes = || ["a", "b"].map(|name| v1::Node { name: name.into(), ..Default::default() }).to_vec();
+        let cells = |node: &NodeWithSession| node.lines()[0][6..].join("|");
+        let (node, state, trouble) = ("a".into(), "active".into(), "no route".into());
+        let sessions = vec![v1::NodeSession { node, state, trouble, lease_left_ms: 2_610, ..Default::default() }];
+        let shown = v1::Node::join(nodes(), v1::DescribeResponse { enabled: true, sessions, ..Default::default() });
+        assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route", "none||"]);
+        assert_eq!(json!(shown[0].to_json())["session"]["leaseLeftMs"], 2_610);
+        assert_eq!(cells(&v1::Node::join(nodes(), v1::DescribeResponse::default())[0]), "unknown||");
     }
 }

@@ -10,6 +10,7 @@ use holdfast_bridge::text;
 use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde::{Serialize, Serializer};
+use serde_json::Value;
 
 use crate::failure::Failure;
 
@@ -58,7 +59,12 @@ pub fn next_value(format: Format, value: &impl Serialize) -> Result<(), Failure>
 
 /// A message in protobuf's JSON, with two differences for the sake of `jq`. 64-bit integers are numbers: none of ours
 /// exceeds 2^53. Fields that are 0, false or empty are written, too.
-pub struct Json(DynamicMessage);
+pub enum Json {
+    /// One message.
+    Message(DynamicMessage),
+    /// A message with others put into it.
+    Joined(Value),
+}
 
 impl Json {
     /// This message.
@@ -68,7 +74,7 @@ impl Json {
         let descriptor = POOL.get_message_by_name(&T::full_name()).expect("a message of ours");
         let mut dynamic = DynamicMessage::new(descriptor);
         dynamic.transcode_from(message).expect("a message is as its descriptor says");
-        Json(dynamic)
+        Json::Message(dynamic)
     }
 
     /// These messages.
@@ -80,7 +86,22 @@ impl Json {
 impl Serialize for Json {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let options = SerializeOptions::new().stringify_64_bit_integers(false).skip_default_fields(false);
-        self.0.serialize_with_options(serializer, &options)
+        match self {
+            Json::Message(message) => message.serialize_with_options(serializer, &options),
+            Json::Joined(value) => value.serialize(serializer),
+        }
+    }
+}
+
+/// An item of a list for programs.
+pub trait ToJson {
+    /// All its fields.
+    fn to_json(&self) -> Json;
+}
+
+impl<T: Message + Name> ToJson for T {
+    fn to_json(&self) -> Json {
+        Json::of(self)
     }
 }
 
@@ -93,8 +114,8 @@ pub struct Items {
 
 impl Items {
     /// These, at that state.
-    pub fn new<T: Message + Name>(header: &v1::Header, items: &[T]) -> Items {
-        Items { header: Json::of(header), items: Json::all(items) }
+    pub fn new<T: ToJson>(header: &v1::Header, items: &[T]) -> Items {
+        Items { header: Json::of(header), items: items.iter().map(T::to_json).collect() }
     }
 }
 

@@ -1,11 +1,14 @@
 //! `holdfast pool`.
 
+use std::net::IpAddr;
+
 use clap::Subcommand;
 use holdfast_api::{Client, v1};
 
 use super::arguments::{ClientArguments, Reading};
 use super::list_view::{self, Fetched, ListOptions, ListView};
-use super::names::PoolKind;
+use super::names::{PoolKind, reference};
+use super::{grant, output, pictures};
 use crate::failure::Failure;
 
 /// See `holdfast pool --help`.
@@ -21,6 +24,16 @@ pub enum PoolVerb {
     },
     /// Show one pool
     Get {
+        /// Its name
+        name: String,
+        /// Its kind [default: both]
+        #[arg(long, value_enum)]
+        kind: Option<PoolKind>,
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// Draw where in a pool addresses are held
+    Map {
         /// Its name
         name: String,
         /// Its kind [default: both]
@@ -70,12 +83,29 @@ pub async fn fetch(client: &Client, kind: Option<PoolKind>, name: &str, reading:
     reading.pages(page).await
 }
 
+/// Runs `map`. Programs get the answer of `get`.
+async fn map(arguments: &ClientArguments, kind: Option<PoolKind>, name: &str, reading: Reading) -> Result<(), Failure> {
+    let client = arguments.client().await?;
+    let (header, pools) = fetch(&client, kind, name, reading).await?;
+    if pools.is_empty() || !arguments.for_people() {
+        return list_view::get(arguments, reading, ("pool", name), (header, pools));
+    }
+    reading.remark(&header);
+    for pool in pools {
+        let (_, held) = grant::fetch(&client, &[reference(&pool.kind, name)], reading).await?;
+        let held: Vec<IpAddr> = held.iter().filter_map(|it| it.address.parse().ok()).collect();
+        output::say(pictures::pool_map(&pool, &held))?;
+    }
+    Ok(())
+}
+
 /// Runs the verb.
 pub async fn run(arguments: &ClientArguments, verb: PoolVerb) -> Result<(), Failure> {
     match verb {
         PoolVerb::List { kind, options } => {
             list_view::list(arguments, options, async |client| fetch(client, kind, "", options.reading).await).await
         }
+        PoolVerb::Map { name, kind, reading } => map(arguments, kind, &name, reading).await,
         PoolVerb::Get { name, kind, reading } => {
             let found = fetch(&arguments.client().await?, kind, &name, reading).await?;
             list_view::get(arguments, reading, ("pool", &name), found)

@@ -56,7 +56,7 @@ impl Replicas {
             Replicas { nodes: Vec::new(), servers: Vec::new(), stop, addresses, directory, bridges: JoinSet::new() };
         for (name, listener) in NAMES.iter().zip(listeners) {
             let bridge = match kubernetes {
-                Some(options) => Some(Bridge::find(options.clone()).await?),
+                Some(options) => Some(Bridge::find(options.clone(), None).await?),
                 None => None,
             };
             replicas.add(name, &root, listener, bridge).await?;
@@ -80,9 +80,7 @@ impl Replicas {
         let members = NAMES.iter().zip(&self.addresses);
         config.initial_members = members.map(|(name, address)| ((*name).to_owned(), address.clone())).collect();
         "dev".clone_into(&mut config.cluster_token);
-        // They talk over loopback, and a person waits for the first answer: elections may be quick.
-        config.timings.election_min = Duration::from_secs(1);
-        config.timings.election_max = Duration::from_millis(1_500);
+        // A person waits for the group to form.
         config.timings.housekeeping = Duration::from_millis(50);
         config.disk_watermark = 16 << 20;
         let node = Node::start(config).await.map_err(|error| Failure::Replica(error.to_string()))?;

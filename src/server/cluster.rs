@@ -18,11 +18,12 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
 
 use super::access::{Audit, Caller};
+use super::census::Census;
 use super::deadline::deadline;
 use super::kubernetes::Kubernetes;
 use super::lost_pods::lost_pod_addresses;
 use super::replica::Replica;
-use super::status;
+use super::{status, stored};
 use crate::wire::words::time;
 use crate::wire::{self, Within};
 
@@ -200,6 +201,12 @@ fn warnings(status: &ReplicaStatus) -> Vec<String> {
         }
         Phase::Member => {}
     }
+    if status.disks_full {
+        warnings.push("too few voters have room on disk, so nobody is given an address: make room".to_owned());
+    }
+    for name in status.members.iter().filter(|member| member.diverged).map(|member| &member.id.name) {
+        warnings.push(format!("the ledger of {name} differs from the majority's, so it has stopped: replace it"));
+    }
     // One warning for the group is enough.
     warnings.extend(voter_warning(status).filter(|_| status.role == Role::Leader));
     if let Some(skew) = status.clock_skew_ms.filter(|skew| skew.unsigned_abs() > SKEW_MAX_MS) {
@@ -257,6 +264,7 @@ fn check(store: &Arc<Store>) -> v1::CheckResponse {
 #[tonic::async_trait]
 impl<R: Replica> Service for ClusterService<R> {
     async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
+        let summary = stored::read(self.replica.store(), |store| Ok(Census::of(store).summary())).await?;
         let status = self.replica.status().await;
         let store = self.replica.store();
         // Digest, index and revision are of the same entry, so that replicas can be compared.
@@ -299,6 +307,7 @@ impl<R: Replica> Service for ClusterService<R> {
             kubernetes,
             certificate_expires: self.credentials.as_ref().map(|credentials| expiry(credentials)),
             lost_pod_addresses: lost_pod_addresses(&store) as u64,
+            ledger: Some(summary),
         }))
     }
 
@@ -382,7 +391,9 @@ impl<R: Replica> Service for ClusterService<R> {
         request: Request<v1::SnapshotSaveRequest>,
     ) -> Result<Response<Self::SnapshotSaveStream>, Status> {
         let until = deadline(request.metadata());
-        self.replica.read_index(until).await.map_err(|error| status::read(&error))?;
+        if !request.get_ref().stale {
+            self.replica.read_index(until).await.map_err(|error| status::read(&error))?;
+        }
         self.take_snapshot("SnapshotSave", Caller::of(request.extensions()), until).await?;
         let path = self.replica.snapshot_file().ok_or_else(|| Status::internal("the snapshot is gone"))?;
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot cannot be read: {error}"));
@@ -391,6 +402,11 @@ impl<R: Replica> Service for ClusterService<R> {
         let parts =
             parts.map(move |part| part.map(|data| v1::SnapshotSaveResponse { data: data.into() }).map_err(failed));
         Ok(Response::new(parts.boxed()))
+    }
+
+    async fn compare(&self, request: Request<v1::CompareRequest>) -> Result<Response<v1::CompareResponse>, Status> {
+        let compared = self.replica.compare(deadline(request.metadata())).await;
+        compared.map(Response::new).map_err(|error| status::read(&error))
     }
 
     async fn check(&self, request: Request<v1::CheckRequest>) -> Result<Response<v1::CheckResponse>, Status> {

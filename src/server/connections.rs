@@ -1,19 +1,22 @@
 //! Bounds on connections, so that no client can take all the files that the process may open.
+//!
+//! Connections end without a reset, after which a client could not know the fate of its calls.
 
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use futures::stream::{Stream, unfold};
+use futures::stream::{Stream, StreamExt, iter, unfold};
 use holdfast_api::tls::{Credentials, Identity};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Sleep, sleep, timeout_at};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
@@ -32,6 +35,8 @@ const HANDSHAKES: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may take to agree on TLS.
 const HANDSHAKE: Duration = Duration::from_secs(10);
+/// How long a client is waited for at an end: to close its side, or to agree on TLS with a server that stops.
+const LINGER: Duration = Duration::from_secs(1);
 /// Between two warnings of connections that were closed.
 const WARN_EVERY: Duration = Duration::from_secs(10);
 
@@ -96,23 +101,36 @@ impl Drop for Place {
 /// The connections that a listener accepts, within the bounds. One beyond them is closed at once.
 ///
 /// With credentials, a connection comes once TLS is agreed on. Many may be about to agree at the same time.
+///
+/// After `stop` the listener closes, and the stream ends with the connections that clients have opened by then.
 pub(super) fn incoming(
     listener: TcpListener,
     credentials: Option<Arc<Credentials>>,
+    stop: impl Future<Output = ()>,
 ) -> impl Stream<Item = io::Result<Connection>> {
     let accepting = Accepting {
-        listener,
         credentials,
         bounds: Arc::new(Bounds { most: most(), open: Mutex::default() }),
         refused: Refused { count: 0, warned: None },
         handshakes: JoinSet::new(),
         agreeing: Vec::new(),
     };
-    unfold(accepting, |mut accepting| async move { Some((Ok(accepting.next().await), accepting)) })
+    let batches = unfold(Some((accepting, listener, Box::pin(stop))), |listening| async move {
+        let (mut accepting, listener, mut stop) = listening?;
+        let next = tokio::select! {
+            biased;
+            () = &mut stop => None,
+            connection = accepting.next(&listener) => Some(connection),
+        };
+        Some(match next {
+            Some(connection) => (vec![connection], Some((accepting, listener, stop))),
+            None => (accepting.close(listener).await, None),
+        })
+    });
+    batches.flat_map(iter).map(Ok)
 }
 
 struct Accepting {
-    listener: TcpListener,
     credentials: Option<Arc<Credentials>>,
     bounds: Arc<Bounds>,
     refused: Refused,
@@ -123,10 +141,10 @@ struct Accepting {
 }
 
 impl Accepting {
-    async fn next(&mut self) -> Connection {
+    async fn next(&mut self, listener: &TcpListener) -> Connection {
         loop {
             tokio::select! {
-                accepted = self.listener.accept() => match accepted {
+                accepted = listener.accept() => match accepted {
                     Ok((stream, from)) => {
                         if let Some(connection) = self.accepted(stream, from) {
                             return connection;
@@ -134,7 +152,7 @@ impl Accepting {
                     }
                     Err(error) => {
                         tracing::warn!(%error, "a connection could not be accepted");
-                        tokio::time::sleep(PAUSE).await;
+                        sleep(PAUSE).await;
                     }
                 },
                 Some(agreed) = self.handshakes.join_next() => {
@@ -146,6 +164,27 @@ impl Accepting {
                 }
             }
         }
+    }
+
+    /// Closes the listener, and returns the connections in its backlog or about to agree on TLS. Their clients may have
+    /// sent calls already.
+    async fn close(mut self, listener: TcpListener) -> Vec<Connection> {
+        let mut last = Vec::new();
+        // This asks the kernel, because tokio may not have heard of the newest connections. It does not block.
+        if let Ok(listener) = listener.into_std() {
+            for (stream, from) in (0..self.bounds.most).map_while(|_| listener.accept().ok()) {
+                if let Ok(stream) = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)) {
+                    last.extend(self.accepted(stream, from));
+                }
+            }
+        }
+        let deadline = Instant::now() + LINGER;
+        while let Ok(Some(agreed)) = timeout_at(deadline.into(), self.handshakes.join_next()).await {
+            if let Ok(Some((stream, from, certificate))) = agreed {
+                last.extend(self.admit(stream, from, certificate));
+            }
+        }
+        last
     }
 
     /// The connection, if it can be used at once.
@@ -170,7 +209,7 @@ impl Accepting {
             self.refused.one_more(from.ip(), self.bounds.most);
             return None;
         };
-        Some(Connection { stream, client: Connected { address: Some(from), certificate }, _place: place })
+        Some(Connection { stream, client: Connected { address: Some(from), certificate }, linger: None, _place: place })
     }
 }
 
@@ -214,6 +253,8 @@ type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 pub(super) struct Connection {
     stream: Socket,
     client: Connected,
+    /// Runs from when this side has ended.
+    linger: Option<Pin<Box<Sleep>>>,
     _place: Place,
 }
 
@@ -252,14 +293,47 @@ impl AsyncWrite for Connection {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    /// Ends this side, and discards what arrives until the client ends its own. A socket that is closed earlier answers
+    /// with a reset, by which the client may lose the last answers: RFC 9112, section 9.6.
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Connection { stream, linger, .. } = self.get_mut();
+        if linger.is_none() {
+            ready!(Pin::new(&mut *stream).poll_shutdown(cx))?;
+        }
+        let linger = linger.get_or_insert_with(|| Box::pin(sleep(LINGER)));
+        let mut bytes = [0; 4_096];
+        while linger.as_mut().poll(cx).is_pending() {
+            let mut unread = ReadBuf::new(&mut bytes);
+            if ready!(Pin::new(&mut *stream).poll_read(cx, &mut unread)).is_err() || unread.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_client_in_the_backlog_of_a_server_that_stops_is_served_and_waited_for() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port on loopback");
+        let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
+        client.write_all(b"never read").await.expect("it is open");
+        let mut last: Vec<_> = incoming(listener, None, async {}).collect().await;
+        let mut connection = last.pop().expect("the backlog is accepted").expect("a connection");
+        connection.write_all(b"answer").await.expect("it is open");
+        assert!(connection.shutdown().now_or_never().is_none(), "the client has not ended its side");
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.expect("it is not reset");
+        assert_eq!(answer, "answer");
+        drop(client);
+        connection.shutdown().await.expect("both sides have ended");
+    }
 
     #[test]
     fn one_address_has_a_quarter_and_all_have_no_more_than_there_are() {

@@ -6,6 +6,7 @@ use holdfast_api::v1;
 use holdfast_statemachine::address::{self, BadAddress};
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{EgressRow, Holder};
+use holdfast_statemachine::session::{Life, Liveness};
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, PoolKind};
 
 use super::explain_address::{about, answers, of_address, placement, waits};
@@ -263,7 +264,7 @@ fn of_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> Vec<v1::Explanati
         };
         let pool = it.pool.as_ref().map(|pool| PoolId { kind: PoolKind::ExternalIpPool, name: pool.as_str().into() });
         v1::Explanation {
-            text: format!("Egress {name}{which} {}", placement(it)),
+            text: format!("Egress {name}{which} {}", placement(ledger, it)),
             pools: pool.and_then(|id| views::pool(ledger, &id)).into_iter().collect(),
             nodes: row.items[position].granted().map(|address| answers(ledger, address)).unwrap_or_default(),
             ..about("Egress", name, "")
@@ -275,14 +276,16 @@ fn of_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> Vec<v1::Explanati
 fn of_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
     let shown = views::node(ledger, name, ledger.tables().nodes().get(name)?);
     let addresses = views::all_held(ledger, ledger.carried(name));
-    let takes = match (shown.drained, shown.ready) {
+    let takes = match (shown.drained, ledger.tables().life(name)?) {
         (true, _) => "; it gets none, since an operator drained it",
-        (_, false) => "; it gets none while it is not ready",
+        (_, Life::NotReady) => "; it gets none while it is not ready",
+        (_, Life::Away | Life::NoAgent) => "; it gets none while its agent has no active session",
         _ if shown.carried >= shown.capacity => "; it gets no more, since that is all that it may carry",
         _ => "",
     };
+    let carries = if ledger.liveness() == Liveness::Kubelet { "carries" } else { "is to carry" };
     let mut text =
-        format!("is {}, and carries {} of {} Egress addresses{takes}", shown.state, shown.carried, shown.capacity);
+        format!("is {}, and {carries} {} of {} Egress addresses{takes}", shown.state, shown.carried, shown.capacity);
     if shown.agent {
         let attachments = ledger.tables().attachments_on(name).count() as u64;
         text = format!("{text}; it has an agent and {}", counted(attachments, "attachment", "attachments"));

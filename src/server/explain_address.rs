@@ -6,6 +6,7 @@ use holdfast_api::v1;
 use holdfast_statemachine::command::{PutPool, RangeSpec, StatefulSetId};
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, LostPod};
+use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, Range, pool_spec};
 
 use super::lost_pods::is_gone;
@@ -68,7 +69,7 @@ fn of_held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation 
         && let Some(position) = egress.items.iter().position(|item| item.granted() == Some(address))
     {
         let shown = views::egress(ledger, name, egress, &mut Unplaced::default());
-        text = format!("{text}; it {}", placement(&shown.addresses[position]));
+        text = format!("{text}; it {}", placement(ledger, &shown.addresses[position]));
         nodes = answers(ledger, address);
     }
     v1::Explanation { addresses: vec![held], nodes, ..about("Address", &address, text) }
@@ -174,13 +175,18 @@ fn lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
 }
 
 /// Where an address of an Egress is, or what it waits for.
-pub fn placement(it: &v1::EgressAddress) -> String {
+pub fn placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
+    // The ledger has only the decision, which agents may not have realised.
+    let (on, hint) = match ledger.liveness() {
+        Liveness::Kubelet => ("on", ""),
+        Liveness::Session | Liveness::Both => ("decided for", "; holdfast egress list shows which Node carries it"),
+    };
     match (it.state.as_str(), &it.node) {
-        ("Static", _) => "is static: it is not placed".to_owned(),
+        ("Static", _) => format!("is static: it is not placed{hint}"),
         (_, Some(node)) => {
             let pinned = if it.state == "Pinned" { ", pinned" } else { "" };
             let stays = if it.stays { format!("; {}", it.why) } else { String::new() };
-            format!("is on Node {node} since revision {}{pinned}{stays}", it.epoch)
+            format!("is {on} Node {node} since revision {}{pinned}{stays}{hint}", it.epoch)
         }
         ("Unplaced", None) => format!("has no Node: {}", it.why),
         _ => waits(it.waiting.as_ref()),

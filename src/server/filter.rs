@@ -112,6 +112,9 @@ fn nodes_of(event: &Event) -> [Option<&Name>; 2] {
         Event::Unplaced { from, .. } => [Some(from), None],
         Event::Drained { node, .. }
         | Event::Fenced { node }
+        | Event::SessionBegun { node, .. }
+        | Event::SessionChanged { node, .. }
+        | Event::SessionEnded { node }
         | Event::AgentAccepted { node, .. }
         | Event::AgentRemoved { node } => [Some(node), None],
         Event::Attached { id, .. } | Event::Detached { id, .. } => [Some(&id.node), None],

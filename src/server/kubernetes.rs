@@ -12,6 +12,7 @@ use holdfast_statemachine::row::AdoptionRow;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
+use super::gateway::Gateway;
 use crate::wire::words::{phases, time};
 
 /// The most objects that a list of problems names.
@@ -26,6 +27,8 @@ pub struct Kubernetes {
     pub report: Arc<Report>,
     /// The Pods, while this replica leads.
     pub pods: Arc<PodView>,
+    /// The Egress gateway, if agents realise Egresses.
+    pub gateway: Option<Arc<Gateway>>,
 }
 
 impl Kubernetes {

@@ -5,6 +5,7 @@
 
 pub mod access;
 mod agents;
+mod census;
 mod cluster;
 mod connections;
 mod deadline;
@@ -12,6 +13,7 @@ mod explain;
 mod explain_address;
 mod export;
 mod filter;
+mod gateway;
 mod history;
 mod kubernetes;
 mod ledger;
@@ -38,6 +40,7 @@ use holdfast_api::connection::WINDOW_BYTES;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1::agent_server::AgentServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
+use holdfast_api::v1::gateway_server::GatewayServer;
 use holdfast_api::v1::ledger_server::LedgerServer;
 use holdfast_raft::Node;
 use tokio::net::TcpListener;
@@ -48,8 +51,11 @@ use tonic_health::server::HealthReporter;
 
 use access::Guard;
 use agents::AgentService;
+pub use census::{Census, Waiters};
 use cluster::ClusterService;
 pub use connections::raise_open_files;
+use gateway::GatewayService;
+pub use gateway::{Gateway, GatewayOptions, LEASE_MAX};
 pub use kubernetes::Kubernetes;
 use ledger::LedgerService;
 pub use lost_pods::lost_pod_addresses;
@@ -98,7 +104,16 @@ pub async fn serve(
 ) -> Result<(), ServeError> {
     let peers = node.peer_service();
     let agents = AgentServer::new(AgentService::new(node.clone(), kubernetes.clone()));
-    let more = |routes: Routes| routes.add_service(peers).add_service(agents);
+    let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
+    let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
+    let more = |routes: Routes| routes.add_service(peers).add_service(agents).add_service(GatewayServer::new(gateway));
+    // The streams of agents never end by themselves. They end with `leading`.
+    let shutdown = async {
+        tokio::select! {
+            () = shutdown => {}
+            () = leading => {}
+        }
+    };
     serve_replica(node, kubernetes, security, more, listener, shutdown).await
 }
 
@@ -128,11 +143,13 @@ async fn serve_replica<R: Replica>(
     .add_service(ClusterServer::new(ClusterService::new(replica.clone(), kubernetes, credentials.clone())))
     .add_service(health_service)
     .add_service(reflection);
-    let mut routes = more(routes);
+    // The guard comes before this, so that those whom it refuses make no spans.
+    let mut routes = crate::traces::traced(more(routes));
     if let Some(guard) = guard {
         let guarded = routes.into_axum_router().layer(middleware::from_fn_with_state(guard, access::guard));
         routes = Routes::from(guarded);
     }
+    let incoming = connections::incoming(listener, credentials, stopped(stopping.clone()));
     let answering = Server::builder()
         .max_concurrent_streams(CALLS_PER_CONNECTION)
         .initial_stream_window_size(WINDOW_BYTES)
@@ -140,7 +157,8 @@ async fn serve_replica<R: Replica>(
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
         .add_routes(routes)
-        .serve_with_incoming_shutdown(connections::incoming(listener, credentials), stopped(stopping.clone()));
+        // tonic 0.14 stops at the end of `incoming`, and does so gracefully only if it was given a signal.
+        .serve_with_incoming_shutdown(incoming, std::future::pending());
     let reporting = tokio::spawn(report_health(replica, health, stopping.clone()));
     let ended = tokio::select! {
         ended = async {

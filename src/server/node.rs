@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_api::v1::CompareResponse;
 use holdfast_raft::{ClusterId, MemberChange, MemberError, Node, ProposeError, Proposed, ReadError, Status};
 use holdfast_statemachine::{Command, Revision, Store};
 use tokio::sync::watch;
@@ -74,5 +75,21 @@ impl Replica for Node {
 
     fn snapshot_file(&self) -> Option<PathBuf> {
         Node::snapshot_file(self)
+    }
+
+    async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
+        let compared = Node::compare(self, deadline).await?;
+        let mut answer = CompareResponse { index: compared.index, ..CompareResponse::default() };
+        for member in compared.members {
+            if let Some(how) = member.difference {
+                answer.differing.insert(member.name, how);
+            } else if let Some(why) = member.unknown {
+                answer.unknown.insert(member.name, why);
+            } else {
+                answer.alike.push(member.name);
+            }
+        }
+        answer.alike.sort();
+        Ok(answer)
     }
 }

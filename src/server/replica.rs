@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_api::v1::CompareResponse;
 use holdfast_raft::{ClusterId, MemberChange, MemberError, ProposeError, Proposed, ReadError, Status};
 use holdfast_statemachine::{Command, Revision, Store};
 use tokio::sync::watch;
@@ -49,4 +50,7 @@ pub trait Replica: Clone + Send + Sync + 'static {
 
     /// The file of the newest snapshot.
     fn snapshot_file(&self) -> Option<PathBuf>;
+
+    /// Compares the rows of all members at one entry.
+    fn compare(&self, deadline: Instant) -> impl Future<Output = Result<CompareResponse, ReadError>> + Send;
 }

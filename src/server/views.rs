@@ -12,6 +12,7 @@ use holdfast_statemachine::row::{
     EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef, PoolRow, ReservationRow,
 };
 use holdfast_statemachine::scheduler::Explanation;
+use holdfast_statemachine::session::Life;
 use holdfast_statemachine::{Family, Ledger, Name, PoolId, Range};
 
 use crate::wire::Wire;
@@ -290,6 +291,7 @@ impl Unplaced {
 pub fn unplaced(nodes: &Explanation) -> String {
     let counts = [
         (nodes.not_ready, "NotReady"),
+        (nodes.no_agent, "NoAgent"),
         (nodes.not_linux, "NotLinux"),
         (nodes.selector_mismatch, "SelectorMismatch"),
         (nodes.drained, "Drained"),
@@ -320,7 +322,7 @@ fn egress_address(
     let granted = item.granted();
     let placement = granted.and_then(|address| tables.placements().get(&address));
     // An address on a Node that is not ready is there to stay: others were moved by the same entry.
-    let stays = placement.and_then(|row| tables.nodes().get(&row.node)).is_some_and(|node| !node.ready);
+    let stays = placement.and_then(|row| tables.life(&row.node)) == Some(Life::NotReady);
     let waiting = item_wait(ledger, egress, position, item);
     let (state, why) = match (&item.pool, granted, placement) {
         (None, ..) => ("Static", String::new()),

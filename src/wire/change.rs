@@ -8,6 +8,7 @@ use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::{Holder, PodRef};
+use holdfast_statemachine::session::{Liveness, Session};
 use holdfast_statemachine::{Cause, Change, Event, Millis, PoolId, Waiting};
 
 use super::answer::{holder, waiting};
@@ -152,6 +153,9 @@ fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
         Event::Fenced { node } => of_node(it, node, "Fenced"),
         Event::AgentAccepted { node, .. } => of_node(it, node, "AgentAccepted"),
         Event::AgentRemoved { node } => of_node(it, node, "AgentRemoved"),
+        Event::SessionBegun { node, .. } => of_node(it, node, "SessionBegun"),
+        Event::SessionChanged { node, .. } => of_node(it, node, "SessionChanged"),
+        Event::SessionEnded { node } => of_node(it, node, "SessionEnded"),
         Event::Attached { address, id, pod } => attached(it, id, *address, pod),
         Event::Detached { id, had } => detached(it, id, had.as_ref()),
         Event::Retired { pool, .. } => {
@@ -164,6 +168,7 @@ fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
             "Conflict"
         }
         Event::Settings => "Settings",
+        Event::Liveness(_) => "Liveness",
         Event::AdoptionBegun { .. } => "AdoptionBegun",
         Event::AdoptionEnded { .. } => "AdoptionEnded",
         Event::Rules { .. } => "Rules",
@@ -175,6 +180,7 @@ fn why(reason: MoveReason) -> &'static str {
     match reason {
         MoveReason::Homeless => "it had no Node",
         MoveReason::NodeNotReady => "its Node is not ready",
+        MoveReason::NoAgent => "its Node's agent has no active session",
         MoveReason::NodeGone => "its Node is gone",
         MoveReason::NodeMismatch => "its Node no longer matches the pool",
         MoveReason::OverCapacity => "its Node may carry fewer",
@@ -236,6 +242,12 @@ fn text(event: &Event) -> String {
         Event::Fenced { node } => format!("Node {node} fenced: nothing runs there any more"),
         Event::AgentAccepted { node, .. } => format!("the agent of Node {node} is accepted"),
         Event::AgentRemoved { node } => format!("Node {node} has no agent any more"),
+        Event::SessionBegun { node, session } => format!("the session of Node {node} began: {}", terms(session)),
+        Event::SessionChanged { node, session } => format!("the session of Node {node} changed: {}", terms(session)),
+        Event::SessionEnded { node } => format!("the session of Node {node} ended"),
+        Event::Liveness(Liveness::Kubelet) => "a Node is now live if it is ready".to_owned(),
+        Event::Liveness(Liveness::Session) => "a Node is now live if it has an active session".to_owned(),
+        Event::Liveness(Liveness::Both) => "a Node is now live if it is ready and has an active session".to_owned(),
         Event::Attached { address, id, pod } => format!("{address} attached to {}", interface_of(pod, id)),
         Event::Detached { id, had: Some((address, pod)) } => {
             format!("{address} detached from {}", interface_of(pod, id))
@@ -258,6 +270,10 @@ fn text(event: &Event) -> String {
         }
         Event::Rules { from, to } => format!("rules {to} are in force, after rules {from}"),
     }
+}
+
+fn terms(session: &Session) -> String {
+    format!("{}, with a lease of {} ms", session.state.name(), session.lease)
 }
 
 fn cooling(until: Option<Millis>) -> String {

@@ -10,6 +10,7 @@ pub use crate::mode::Mode;
 
 use crate::Name;
 use crate::command::{Owner, PodOwner, PutEgress};
+use crate::holder::Holder;
 use crate::object::{PoolId, StatefulSetId};
 
 /// See [`crate::Action::Adopt`].
@@ -24,6 +25,8 @@ pub enum Adopt {
     Held(Vec<AdoptItem>),
     /// All that is held was told, and waiters go on.
     End,
+    /// Addresses that are in use, each with its user, at most [`Adopt::ITEMS_MAX`]. Their holders lose them.
+    Revoke(Vec<(IpAddr, Holder)>),
 }
 
 impl Adopt {

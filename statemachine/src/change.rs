@@ -9,6 +9,7 @@ use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
 use crate::mode::Mode;
 use crate::object::{ObjectId, PoolId, StatefulSetId};
+use crate::session::{Liveness, Session};
 use crate::waiting::Waiting;
 use crate::{Millis, Name, Revision, Rules};
 
@@ -246,6 +247,27 @@ pub enum Event {
         /// An address that it had, and its Pod. `None` if it was never recorded.
         had: Option<(IpAddr, PodRef)>,
     },
+    /// Another liveness is in force: R22.4.
+    Liveness(Liveness),
+    /// The agent of a Node got a session.
+    SessionBegun {
+        /// The Node.
+        node: Name,
+        /// The session.
+        session: Session,
+    },
+    /// A session has another boot, lease or state.
+    SessionChanged {
+        /// The Node.
+        node: Name,
+        /// The session as it is now.
+        session: Session,
+    },
+    /// A Node has no session any more.
+    SessionEnded {
+        /// The Node.
+        node: Name,
+    },
 }
 
 /// Why an Egress address moved or left its Node.
@@ -271,4 +293,6 @@ pub enum MoveReason {
     Recomputed,
     /// The Egress no longer has the address.
     AddressGone,
+    /// Its Node is without an agent: R22.10.
+    NoAgent,
 }

@@ -36,6 +36,8 @@ pub enum Kind {
     Identity = 19,
     /// The position of an entry: its log id and the membership in force.
     Position = 20,
+    /// Entries of the log that follow one another, in an archive.
+    LogSegment = 21,
     /// A request between replicas.
     PeerRequest = 32,
     /// The answer to one.

@@ -254,7 +254,7 @@ impl Owner {
     }
 
     /// The owner as a holder of addresses that this source asked for.
-    pub(crate) fn holder(&self, source: &Source) -> Holder {
+    pub fn holder(&self, source: &Source) -> Holder {
         let source = source.clone();
         match self {
             Owner::Named { name, uid } => Holder::Named { name: name.clone(), uid: uid.clone(), source },
@@ -389,7 +389,7 @@ pub struct PutNode {
     pub uid: Name,
     /// Labels. `kubernetes.io/os` other than `linux` excludes the Node.
     pub labels: BTreeMap<Name, Name>,
-    /// Whether it is live, that is, `Ready`.
+    /// Whether it is `Ready`.
     pub ready: bool,
     /// Its own capacity for Egress addresses, if it says one. It is clamped to 0 to [`CAPACITY_MAX`]: R11.2.
     pub capacity: Option<i64>,

@@ -79,6 +79,11 @@ pub enum ConflictReason {
         /// The rejection's code.
         code: Name,
     },
+    /// Someone else held it in a restored ledger, and has lost it: R16.38.
+    Revoked {
+        /// Who.
+        from: Holder,
+    },
 }
 
 impl ConflictReason {
@@ -103,6 +108,7 @@ impl ConflictReason {
             ConflictReason::OrdinalBound { .. } => "OrdinalBound",
             ConflictReason::OwnerHolds { .. } => "OwnerHolds",
             ConflictReason::Refused { .. } => "Refused",
+            ConflictReason::Revoked { .. } => "Revoked",
         }
     }
 }
@@ -122,6 +128,7 @@ impl fmt::Display for ConflictReason {
             }
             ConflictReason::OwnerHolds { by, address } => write!(f, "another {by} holds {address}"),
             ConflictReason::Refused { code } => write!(f, "adopting it was refused: {code}"),
+            ConflictReason::Revoked { from } => write!(f, "the restored ledger had it for {from}, which loses it"),
         }
     }
 }

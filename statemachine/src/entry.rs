@@ -14,6 +14,7 @@ use crate::command::{
     Unpin,
 };
 use crate::object::Source;
+use crate::session::PutSessions;
 
 /// One entry of the log. A replica applies it whole: R1.1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +98,8 @@ pub enum Action {
     Attach(Attach),
     /// An interface of a Pod's sandbox is gone.
     Detach(Detach),
+    /// Begins, changes or ends sessions of agents. Only a leader proposes it, because fencing rests on it.
+    PutSessions(PutSessions),
     /// Changes nothing. Rules 2 bring it in, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
@@ -129,6 +132,7 @@ impl Action {
             Action::Observe(observe) => observe.pool.to_string(),
             Action::Rebalance(_)
             | Action::PutSettings(_)
+            | Action::PutSessions(_)
             | Action::Sweep(_)
             | Action::Adopt(_)
             | Action::RaiseRules(_) => String::new(),

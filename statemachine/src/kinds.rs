@@ -18,7 +18,8 @@ use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
     OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
-use crate::settings::Settings;
+use crate::session::{Life, Liveness, Session};
+use crate::settings::{Policy, Settings};
 use crate::{Name, Rules};
 
 /// A kind of row: where its rows are among the tables, and what its keys and rows are among those of all kinds.
@@ -203,6 +204,10 @@ row_kinds! {
     16 Agent(Name) agents: AgentRow;
     /// Interfaces of Pods that have addresses.
     17 Attachment(AttachmentId) attachments: AttachmentRow;
+    /// What makes a Node live.
+    18 Liveness(()) livenesses: Liveness;
+    /// The sessions of agents, by Node.
+    19 Session(Name) sessions: Session;
 }
 
 impl Tables {
@@ -219,6 +224,20 @@ impl Tables {
     /// How the adoption went, if one was ever begun.
     pub fn adoption(&self) -> Option<&AdoptionRow> {
         self.adoptions.get(&())
+    }
+
+    /// What makes a Node live.
+    pub fn liveness(&self) -> Liveness {
+        self.livenesses.get(&()).copied().unwrap_or_default()
+    }
+
+    /// Whether a Node counts as live: R22.8, R22.9, R22.12. `None` if it is not declared.
+    pub fn life(&self, node: &str) -> Option<Life> {
+        let session = self.sessions.get(node).map(|session| &session.state);
+        Some(match self.liveness().life(self.nodes.get(node)?.ready, session) {
+            Life::Away if self.settings().policy == Policy::ConsistentHash => Life::Live,
+            life => life,
+        })
     }
 
     /// The rest of an Egress's declaration. It is empty if there is none.

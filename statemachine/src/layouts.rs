@@ -17,6 +17,7 @@ use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
     OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
+use crate::session::{Liveness, Session};
 use crate::settings::Settings;
 
 /// How rows of a kind are written and read.
@@ -86,6 +87,8 @@ layouts! {
     LostRow: 1;
     AgentRow: 1;
     AttachmentRow: 1;
+    Liveness: 1;
+    Session: 1;
 }
 
 /// Version 1 of the layout of [`PoolUse`]: that of a build without rules 2.

@@ -11,7 +11,8 @@
 //!
 //! The files build on each other in this order, and none names a later one: `address`; `object`, `holder`, `mode`,
 //! `settings`, `stamp`; `barred`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
-//! `entry`; `outcome`, `change`; `row`, `layouts`, `kinds`; then `free_space` and `scheduler`, `ledger`, and `store`.
+//! `session`, `entry`; `outcome`, `change`; `row`, `layouts`, `kinds`; then `free_space` and `scheduler`, `ledger`, and
+//! `store`.
 
 pub mod address;
 pub mod adopt;
@@ -39,6 +40,7 @@ pub mod rules;
 pub mod run_set;
 pub mod scheduler;
 mod selector_text;
+pub mod session;
 mod settings;
 mod stamp;
 pub mod store;

@@ -449,10 +449,10 @@ impl Rejection {
     }
 }
 
-/// Which test a Node fails, in the order in which the tests are made: R11.1.
+/// Which test a Node fails: R11.1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ineligible {
-    /// It is not live.
+    /// It is not ready.
     NotReady,
     /// It does not run Linux.
     NotLinux,
@@ -467,12 +467,15 @@ pub enum Ineligible {
         /// May carry.
         capacity: u32,
     },
+    /// Its agent has no active session: R22.10, R22.11.
+    NoAgent,
 }
 
 impl fmt::Display for Ineligible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Ineligible::NotReady => f.write_str("NotReady"),
+            Ineligible::NoAgent => f.write_str("NoAgent"),
             Ineligible::NotLinux => f.write_str("NotLinux"),
             Ineligible::SelectorMismatch => f.write_str("SelectorMismatch"),
             Ineligible::Drained => f.write_str("Drained"),

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::attachment::{AgentRow, AttachmentRow};
 pub use crate::holder::{Holder, PodRef};
 pub use crate::object::{PoolId, PoolKind};
+pub use crate::session::{Liveness, Session};
 pub use crate::settings::{Policy, Settings};
 pub use crate::stamp::Stamp;
 
@@ -299,7 +300,7 @@ pub struct NodeRow {
     pub uid: Name,
     /// Labels.
     pub labels: BTreeMap<Name, Name>,
-    /// Whether it is live.
+    /// Whether it is ready. [`Tables::life`](crate::Tables::life) says whether it is live.
     pub ready: bool,
     /// Its own capacity, clamped to 0..=255.
     pub capacity: Option<u32>,
@@ -322,6 +323,8 @@ pub struct AdoptionRow {
     pub mode: Mode,
     /// Whether the adoption has ended.
     pub complete: bool,
+    /// Whether the adoption was begun again because the ledger was restored: R16.37.
+    pub restored: bool,
     /// The first [`AdoptionRow::CONFLICTS_MAX`] conflicts.
     pub conflicts: Vec<Conflict>,
     /// How many there were.

@@ -83,6 +83,7 @@ impl Action {
             Action::DeleteAgent(_) => ("DeleteAgent", 1),
             Action::Attach(_) => ("Attach", 1),
             Action::Detach(_) => ("Detach", 1),
+            Action::PutSessions(_) => ("PutSessions", 1),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => ("Remark", 2),
         }

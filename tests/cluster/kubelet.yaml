@@ -28,3 +28,6 @@ staticPodPath: /var/manifests
 nodeLeaseDurationSeconds: 12
 crashLoopBackOff:
   maxContainerRestartPeriod: 1s
+# Before Kubernetes 1.35, crashLoopBackOff needs this.
+featureGates:
+  KubeletCrashLoopBackOffMax: true

@@ -2,9 +2,12 @@
 
 mod cli;
 mod cluster;
+mod egress;
 mod faults;
 mod fixtures;
 mod kubernetes;
+mod observe;
+mod operations;
 mod security;
 mod stub;
 mod upgrades;

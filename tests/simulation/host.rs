@@ -96,6 +96,7 @@ impl World {
             snapshot: Duration::from_mins(1),
             housekeeping: ms(250),
             file_check: Duration::from_hours(1),
+            row_check: Duration::from_hours(1),
         };
         config.snapshots.entries = 40;
         config.snapshots.keep_entries = 5;

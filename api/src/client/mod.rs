@@ -15,13 +15,14 @@ use tonic::{Code, Request, Response, Status, Streaming};
 pub use access::Access;
 pub use error::ClientError;
 use sent::is_absent;
-pub use sent::never_sent;
+pub use sent::{never_sent, with_causes};
 pub use watch::Watch;
 
 use crate::v1;
 use crate::v1::agent_client::AgentClient;
 use crate::v1::cluster_client::ClusterClient;
 use crate::v1::failure::Reason;
+use crate::v1::gateway_client::GatewayClient;
 use crate::v1::ledger_client::LedgerClient;
 
 /// How long opening a connection may take by default.
@@ -161,14 +162,30 @@ impl Client {
 
     /// Takes a snapshot on the first replica that answers, and returns its file in parts. The timeout counts until the
     /// first part.
-    pub async fn snapshot_save(&self) -> Result<Streaming<v1::SnapshotSaveResponse>, ClientError> {
+    pub async fn snapshot_save(&self, stale: bool) -> Result<Streaming<v1::SnapshotSaveResponse>, ClientError> {
         let ask = |channel, request| async move { cluster(channel).snapshot_save(request).await };
-        self.call(Repeat::Never, v1::SnapshotSaveRequest {}, ask).await
+        self.call(Repeat::Never, v1::SnapshotSaveRequest { stale }, ask).await
     }
 
     /// Follows the changes after a revision. After a lost connection it resumes without a gap.
     pub fn watch(&self, request: v1::WatchRequest) -> Watch {
         Watch::new(self.clone(), request)
+    }
+
+    /// Opens the session of an agent at the first endpoint. It has no deadline, and is not retried.
+    pub async fn session(
+        &self,
+        requests: impl futures::Stream<Item = v1::SessionRequest> + Send + 'static,
+    ) -> Result<Streaming<v1::SessionResponse>, Status> {
+        Ok(gateway(self.endpoints[0].1.clone()).session(self.request(requests)).await?.into_inner())
+    }
+
+    fn request<Q>(&self, message: Q) -> Request<Q> {
+        let mut request = Request::new(message);
+        if let Some(authorization) = &self.authorization {
+            request.metadata_mut().insert("authorization", authorization.clone());
+        }
+        request
     }
 
     /// Calls one endpoint after another, as far as `repeat` allows.
@@ -197,10 +214,7 @@ impl Client {
                 if step == 0 {
                     tried.clear();
                 }
-                let mut message = Request::new(request.clone());
-                if let Some(authorization) = &self.authorization {
-                    message.metadata_mut().insert("authorization", authorization.clone());
-                }
+                let mut message = self.request(request.clone());
                 message.set_timeout(repeat.share(round, left, self.endpoints.len() - step - 1));
                 let status = match call(channel.clone(), message).await {
                     Ok(response) => {
@@ -292,6 +306,8 @@ calls! {
     snapshot(SnapshotRequest) -> SnapshotResponse, cluster, Never;
     /// Checks the first replica that answers.
     check(CheckRequest) -> CheckResponse, cluster, Never;
+    /// Compares the rows of all members at one entry.
+    compare(CompareRequest) -> CompareResponse, cluster, Never;
     /// Has an agent accepted, and tells that it lives.
     heartbeat(HeartbeatRequest) -> HeartbeatResponse, agent, Idempotent;
     /// Records an interface of a Pod's sandbox, and returns its addresses.
@@ -300,6 +316,8 @@ calls! {
     detach(DetachRequest) -> DetachResponse, agent, Idempotent;
     /// Says that an agent is uninstalled.
     leave(LeaveRequest) -> LeaveResponse, agent, Idempotent;
+    /// The sessions of agents, and which Node really carries each Egress address.
+    describe(DescribeRequest) -> DescribeResponse, gateway, Read;
 }
 
 /// Collects a stream. A stream without a message is an error.
@@ -321,6 +339,10 @@ fn ledger(channel: Channel) -> LedgerClient<Channel> {
 
 fn agent(channel: Channel) -> AgentClient<Channel> {
     AgentClient::new(channel).max_decoding_message_size(ANSWER_MAX)
+}
+
+fn gateway(channel: Channel) -> GatewayClient<Channel> {
+    GatewayClient::new(channel).max_decoding_message_size(ANSWER_MAX)
 }
 
 fn cluster(channel: Channel) -> ClusterClient<Channel> {
@@ -347,7 +369,7 @@ fn attempt(status: &Status) -> Attempt {
     if let Some(error) = ClientError::of(status) {
         return Attempt::Final(error);
     }
-    let why = status.message().to_owned();
+    let why = with_causes(status);
     match (crate::failure(status), status.code()) {
         (Some(Reason::NoLeader(_) | Reason::Expired(_)), _) => Attempt::NotSent(why),
         _ if is_absent(status) => Attempt::Absent(why),

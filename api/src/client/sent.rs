@@ -1,4 +1,4 @@
-//! Tells whether a failed call was sent.
+//! Tells whether a failed call was sent, and why it failed.
 
 use std::error::Error;
 use std::io;
@@ -6,14 +6,39 @@ use std::io;
 use tokio::time::error::Elapsed;
 use tonic::Status;
 
-/// Whether it is certain that no part of the call reached the server. Either there was no connection, or the connection
-/// closed before the call was written to it. In the second case hyper 1.12 reports an error that is "canceled", because
-/// it still has the whole request (`client::dispatch::Envelope::drop`, `client::conn::http2::SendRequest`).
+/// Whether it is certain that the server has not acted on the call, and never will. Either there was no connection, or
+/// the connection closed before the call was written to it, or the server has turned the call away unread.
+///
+/// In the second case hyper 1.12 reports an error that is "canceled", because it still has the whole request
+/// (`client::dispatch::Envelope::drop`, `client::conn::http2::SendRequest`).
 #[must_use]
 pub fn never_sent(status: &Status) -> bool {
+    let is_unread = |error: &hyper::Error| error.is_canceled() || is_turned_away(error);
     is_absent(status)
-        || causes(status)
-            .any(|cause| took_too_long_to_connect(cause) || cause.downcast_ref().is_some_and(hyper::Error::is_canceled))
+        || causes(status).any(|cause| took_too_long_to_connect(cause) || cause.downcast_ref().is_some_and(is_unread))
+}
+
+/// The message of a status, followed by each of its causes that says more.
+pub fn with_causes(status: &Status) -> String {
+    let mut text = status.message().to_owned();
+    for cause in causes(status).filter(|cause| !cause.is::<tonic::transport::Error>()).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text.push_str(": ");
+            text.push_str(&cause);
+        }
+    }
+    text
+}
+
+/// Whether the server has promised by `GOAWAY` or `REFUSED_STREAM` not to process the call: RFC 9113, section 8.7.
+///
+/// h2 0.4 fails a call with the server's `GOAWAY` only if its stream is above the last one that the server accepts
+/// (`Streams::recv_go_away`), or if hyper has not begun to send its body (`ClientTask::poll`). hyper does not expose
+/// h2's type, so the text decides. If the text changes, the fate of such calls is unknown, and a test below fails.
+fn is_turned_away(error: &hyper::Error) -> bool {
+    error.source().map(ToString::to_string).is_some_and(|text| {
+        text.starts_with("connection error received: ") || text.starts_with("stream error received: refused stream")
+    })
 }
 
 /// Whether an attempt to connect has failed. One that took too long is none of these: the server may be busy.
@@ -38,20 +63,32 @@ mod tests {
     use http_body_util::Empty;
     use hyper::body::Incoming;
     use hyper_util::rt::{TokioExecutor, TokioIo};
-    use tokio::io::{AsyncReadExt, DuplexStream};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
     use crate::connection::Connect;
 
     type Answer = Result<Response<Incoming>, hyper::Error>;
 
-    /// The status of a call whose connection ends. `sent`: the call is written to the connection first.
-    async fn call_on_one_that_ends(sent: bool) -> Status {
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+
+    fn frame(kind: u8, stream: u8, words: &[u32]) -> Vec<u8> {
+        let length = u8::try_from(words.len() * 4).expect("it is short");
+        let mut bytes = vec![0, 0, length, kind, 0, 0, 0, 0, stream];
+        bytes.extend(words.iter().copied().flat_map(u32::to_be_bytes));
+        bytes
+    }
+
+    /// The status of a call whose connection ends. With `frames`, the call is written to the connection first, as
+    /// stream 1, and the server then sends these.
+    async fn call_on_one_that_ends(frames: Option<Vec<u8>>) -> Status {
         let (near, mut far): (DuplexStream, DuplexStream) = tokio::io::duplex(1 << 16);
         let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
         let (mut sender, connection) = handshake.await.expect("nothing is asked of the other side");
         let request = http::Request::post("http://holdfast/").body(Empty::<&[u8]>::new()).expect("a good request");
-        let answer: Answer = if sent {
+        let answer: Answer = if let Some(frames) = frames {
             let connection = tokio::spawn(connection);
             let call = tokio::spawn(sender.send_request(request));
             let mut received = Vec::new();
@@ -59,7 +96,8 @@ mod tests {
             while !has_headers(&received) {
                 far.read_buf(&mut received).await.expect("it is open");
             }
-            drop(far);
+            far.write_all(&[frame(SETTINGS, 0, &[]), frames].concat()).await.expect("it is open");
+            far.shutdown().await.expect("it is open");
             drop(connection.await.expect("no panic"));
             call.await.expect("no panic")
         } else {
@@ -85,10 +123,27 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_never_put_on_the_connection_was_not_sent() {
-        let status = call_on_one_that_ends(false).await;
+        let status = call_on_one_that_ends(None).await;
         assert!(never_sent(&status), "{status:?}");
-        let status = call_on_one_that_ends(true).await;
+        let status = call_on_one_that_ends(Some(Vec::new())).await;
         assert!(!never_sent(&status), "{status:?}");
+    }
+
+    #[tokio::test]
+    async fn a_written_call_counts_as_not_sent_only_if_the_server_turns_it_away() {
+        let go_away = |last_stream, code| frame(GOAWAY, 0, &[last_stream, code]);
+        let graceful = |last_stream| [go_away(u32::MAX >> 1, 0), go_away(last_stream, 0)].concat();
+        for (frames, unread, why) in [
+            (graceful(0), true, "connection error received"),
+            (graceful(1), false, "broken pipe"),
+            (go_away(1, 2), false, "broken pipe"),
+            (frame(RST_STREAM, 1, &[7]), true, "refused stream"),
+            (frame(RST_STREAM, 1, &[2]), false, "internal error"),
+        ] {
+            let status = call_on_one_that_ends(Some(frames)).await;
+            assert_eq!(never_sent(&status), unread, "{status:?}");
+            assert!(with_causes(&status).contains(why), "{status:?}");
+        }
     }
 
     #[tokio::test]

@@ -14,6 +14,22 @@ template gives them the values. What kustomize makes of the same files is equal,
 {{- if $values.prometheus }}
   {{- $paths = concat $paths (list "files/options/prometheus/monitor.yaml" "files/options/prometheus/alerts.yaml") }}
 {{- end }}
+{{- /* The values of the gateway's patches, by their file and the field that they change. */ -}}
+{{- $gateway := dict }}
+{{- if $values.agent.egressGateway }}
+  {{- if ne $values.mode "standalone" }}
+    {{- fail "agent.egressGateway needs the mode standalone: in the mode antrea, Antrea's agents carry Egresses" }}
+  {{- else if not $values.agent.enabled }}
+    {{- fail "agent.egressGateway needs agents: set agent.enabled=true" }}
+  {{- end }}
+  {{- range $file := list "agents" "replicas" "role" }}
+    {{- $fields := dict }}
+    {{- range fromYamlArray ($.Files.Get (printf "files/options/egress-gateway/%s.yaml" $file)) }}
+      {{- $_ := set $fields (base (trimSuffix "/-" .path)) .value }}
+    {{- end }}
+    {{- $_ := set $gateway $file $fields }}
+  {{- end }}
+{{- end }}
 {{- if $values.agent.enabled }}
   {{- if ne $values.mode "standalone" }}
     {{- fail "agent.enabled needs the mode standalone: beside Antrea, its own agents give Pods their addresses" }}
@@ -88,17 +104,36 @@ template gives them the values. What kustomize makes of the same files is equal,
       {{- $patch := replace "system:serviceaccount:holdfast:holdfast-agent" $agent ($.Files.Get "files/agent/roles.yaml") }}
       {{- $_ := set $object "data" (fromYaml $patch).data }}
     {{- end }}
+  {{- else if and $gateway (eq $object.kind "ClusterRole") (eq $object.metadata.name "holdfast") }}
+    {{- $_ := set $object "rules" (append $object.rules $gateway.role.rules) }}
   {{- else if eq $object.kind "DaemonSet" }}
     {{- $pod := $object.spec.template.spec }}
     {{- $container := first $pod.containers }}
     {{- $_ := set $container "image" $values.image }}
+    {{- with $gateway.agents }}
+      {{- $_ := set $container "env" (append $container.env .env) }}
+      {{- $_ := set $container.securityContext.capabilities "add" .add }}
+      {{- $_ := set $pod "terminationGracePeriodSeconds" .terminationGracePeriodSeconds }}
+      {{- $_ := set $object.spec "updateStrategy" .updateStrategy }}
+    {{- end }}
+    {{- if not $values.agent.ipam }}{{ $_ := set $container "args" (list "agent") }}{{ end }}
+    {{- $env := list }}
     {{- range $container.env }}
       {{- if eq .name "HOLDFAST_ENDPOINTS" }}{{ $_ := set . "value" (join "," $endpoints) }}{{ end }}
       {{- if eq .name "HOLDFAST_RESOLVE" }}{{ $_ := set . "value" (join ", " $hosts) }}{{ end }}
+      {{- $isUnused := and (not $values.agent.ipam) (eq .name "HOLDFAST_NETWORKS") }}
+      {{- if not (or $isUnused (hasKey $values.agent.options .name)) }}{{ $env = append $env . }}{{ end }}
     {{- end }}
+    {{- range $name, $value := $values.agent.options }}
+      {{- $env = append $env (dict "name" $name "value" $value) }}
+    {{- end }}
+    {{- $_ := set $container "env" $env }}
     {{- range $pod.volumes }}
       {{- if eq .name "cni-bin" }}{{ $_ := set .hostPath "path" $values.agent.cniBinDir }}{{ end }}
       {{- if eq .name "cni-conf" }}{{ $_ := set .hostPath "path" $values.agent.cniConfDir }}{{ end }}
+      {{- if and (not $values.agent.ipam) (has .name (list "networks" "cni-bin" "cni-conf")) }}
+        {{- $_ := set (unset (unset . "configMap") "hostPath") "emptyDir" (dict) }}
+      {{- end }}
     {{- end }}
     {{- $_ := mergeOverwrite $pod (pick $values.pod "imagePullSecrets") (deepCopy $values.agent.pod) }}
   {{- else if and $values.prometheus (eq $object.kind "NetworkPolicy") }}
@@ -111,6 +146,7 @@ template gives them the values. What kustomize makes of the same files is equal,
       {{- $_ := set $object.spec.template.spec "enableServiceLinks" true }}
       {{- $_ := set $container "env" (append $container.env (dict "name" "HOLDFAST_RESOLVE" "value" (join ", " $hosts))) }}
     {{- end }}
+    {{- with $gateway.replicas }}{{ $_ := set $container "env" (append $container.env .env) }}{{ end }}
     {{- $env := list (dict "name" "HOLDFAST_KUBERNETES" "value" $values.mode) }}
     {{- range $container.env }}
       {{- $isSet := or (hasKey $values.options .name) (and $values.certManager (eq .name "HOLDFAST_CLUSTER_TOKEN")) }}

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::bounds::{ADDRESS_LENGTH_MAX, EGRESS_ITEMS_MAX};
 use super::definition::{Names, cluster_scoped};
 use super::schema::{
-    address, age, array, conditions, described, holdfast, object, of_condition, rule, selector, text, wide,
+    address, age, array, conditions, described, holdfast, long, object, of_condition, rule, selector, text, wide,
 };
 use crate::reasons::ConditionType;
 
@@ -46,14 +46,16 @@ fn spec() -> Value {
 pub(super) fn definition() -> Value {
     let placed =
         array(object(&[], json!({"ip": text(), "node": described(text(), "Empty while no Node carries it.")})));
+    let mut state = holdfast();
+    state["properties"]["term"] = described(long(), "The term of the leader that wrote what agents have realised.");
     let status = object(
         &[],
         json!({
             "egressNode": described(text(), "The Node of the first address that has one."),
             "egressIP": described(text(), "The first address that has a Node."),
             "egressIPs": described(placed, "Every address granted, in the order of the spec, and its Node."),
-            "conditions": described(conditions(), "IPAllocated and IPAssigned; neither without a pool."),
-            "holdfast": holdfast(),
+            "conditions": described(conditions(), "Whether it has its addresses and whether Nodes carry them."),
+            "holdfast": state,
         }),
     );
     // Antrea's columns come first and in its order, so that scripts find them.

@@ -106,7 +106,8 @@ mod tests {
         for definition in [&egress, &external, &pool] {
             let of_condition = "lastTransitionTime message observedGeneration reason status type";
             assert_eq!(fields(definition, "/conditions/items/properties"), of_condition);
-            assert_eq!(fields(definition, "/holdfast/properties"), "cluster index");
         }
+        let states = [&egress, &external, &pool].map(|definition| fields(definition, "/holdfast/properties"));
+        assert_eq!(states, ["cluster index term", "cluster index", "cluster index"]);
     }
 }

@@ -244,6 +244,7 @@ fn text(why: MoveReason) -> &'static str {
     match why {
         MoveReason::Homeless => "it had no Node",
         MoveReason::NodeNotReady => "the Node is not ready",
+        MoveReason::NoAgent => "the Node's agent has no active session",
         MoveReason::NodeGone => "the Node is gone",
         MoveReason::NodeMismatch => "the Node no longer matches the pool's selector, or is not Linux",
         MoveReason::OverCapacity => "the Node may carry fewer addresses than it did",

@@ -145,7 +145,7 @@ impl Api {
         let path = parts.uri.path().strip_prefix(ROOT).unwrap_or(parts.uri.path()).to_owned();
         let query = parts.uri.query().unwrap_or_default();
         let is_list = parts.method == Method::GET
-            && ["/pods", "/services", "/reservations"].iter().any(|plural| path.ends_with(plural));
+            && ["/pods", "/services", "/servicecidrs", "/reservations"].iter().any(|plural| path.ends_with(plural));
         if self.proxied(&path).is_none() && is_list && query.contains("watch=true") {
             // Nothing is ever told.
             return std::future::pending().await;

@@ -89,7 +89,7 @@ pub fn attached_pod(holder: &Holder) -> Option<Key> {
 #[derive(Debug, Default, PartialEq)]
 pub struct Affected {
     keys: BTreeSet<Key>,
-    /// Ordinals whose pools show another Pod.
+    /// Ordinals whose pools may show another Pod, or the Pod at another address.
     ordinals: BTreeSet<(StatefulSetId, u32)>,
     /// Addresses that are open to all again, or no longer cool.
     reopened: BTreeSet<IpAddr>,
@@ -161,7 +161,11 @@ impl Affected {
     fn holder(&mut self, holder: &Holder) {
         match holder {
             Holder::Egress { name } => self.egress(name),
-            Holder::Ordinal { id, .. } => drop(self.reservations.insert(id.clone())),
+            Holder::Ordinal { id, ordinal, .. } => {
+                // Its Pod may begin or cease to use an address of another pool: R7.8.
+                self.ordinals.insert((id.clone(), *ordinal));
+                self.reservations.insert(id.clone());
+            }
             _ => {}
         }
     }
@@ -217,7 +221,10 @@ impl Affected {
                 self.reasons.egresses = true;
             }
             Event::Pinned { egress, .. } => self.egress(egress),
-            Event::Drained { .. } | Event::Settings => self.reasons.egresses = true,
+            Event::Drained { .. } | Event::Settings | Event::Liveness(_) => self.reasons.egresses = true,
+            Event::SessionBegun { node, .. } | Event::SessionChanged { node, .. } | Event::SessionEnded { node } => {
+                self.object(&ObjectId::Node(node.clone()));
+            }
             Event::Retired { pool, .. } => self.pool(pool),
             Event::Cooled { address } | Event::PodsEnded { address, .. } => {
                 self.reopened.insert(*address);
@@ -275,7 +282,7 @@ mod tests {
             (Event::Put(ObjectId::Node("n".into())), (keys(&[]), 0, true)),
             (waits(ObjectId::Egress("web".into())), (keys(&["Egress web"]), 0, false)),
             (waits(ObjectId::Reservation(id.clone())), (keys(&[]), 0, false)),
-            (Event::Granted { address, pool: ip_pool(), holder: ordinal(false) }, (keys(&["IPPool p"]), 0, false)),
+            (Event::Granted { address, pool: ip_pool(), holder: ordinal(false) }, (keys(&["IPPool p"]), 1, false)),
             (
                 Event::Granted { address, pool: external(), holder: egress("web") },
                 (keys(&["ExternalIPPool e", "Egress web"]), 0, true),
@@ -286,7 +293,7 @@ mod tests {
             ),
             (
                 Event::Released { address, pool: ip_pool(), holder: ordinal(true), cooling_until: None },
-                (keys(&["IPPool p"]), 0, false),
+                (keys(&["IPPool p"]), 1, false),
             ),
             (Event::Bound { id: id.clone(), ordinal: 0, pod: pod.clone() }, (keys(&[]), 1, false)),
             (Event::Unbound { id: id.clone(), ordinal: 0, pod }, (keys(&[]), 1, false)),

@@ -89,6 +89,7 @@ impl<L: Ledger> Feed<L> {
             after = match self.ledger.changes(after, BATCH) {
                 Ok(changes) if changes.is_empty() => break,
                 Ok(changes) => {
+                    self.pass_on_traces(&changes);
                     self.queue_affected(&changes);
                     let last = changes.last().map_or(now, |change| change.revision);
                     self.record_events(changes, last >= now);
@@ -115,6 +116,16 @@ impl<L: Ledger> Feed<L> {
             };
         }
         after
+    }
+
+    /// This comes before the objects are queued, so that their next passes find the traces.
+    fn pass_on_traces(&self, changes: &[Change]) {
+        for entry in changes.chunk_by(|one, next| one.index == next.index) {
+            let Some(trace) = self.ledger.trace(entry[0].index) else { continue };
+            for key in Affected::by(entry).keys(&self.ledger) {
+                self.queues.traces.add(key, trace.clone());
+            }
+        }
     }
 
     fn queue_affected(&mut self, changes: &[Change]) {

@@ -11,6 +11,7 @@ use super::spec_refusal::SpecRefusal;
 use super::status_pace::StatusPace;
 use super::write_conflict::WriteConflict;
 use crate::requests::{PAUSE_MAX, pause};
+use crate::trace::Trace;
 use crate::watch::{Live, is_newer};
 
 /// The state of one object during one leader session. `M` is what the mode's strategy remembers besides.
@@ -40,6 +41,8 @@ pub struct ObjectState<M> {
     pub spec_conflict: WriteConflict,
     /// Changes of the status by other writers.
     pub status_conflict: WriteConflict,
+    /// The traces of the requests whose changes the next write of the status shows.
+    pub traces: Vec<Arc<dyn Trace>>,
     /// What the strategy remembers.
     pub memory: M,
 }
@@ -77,7 +80,8 @@ impl<M: Default> ObjectState<M> {
     /// Forgets everything if the name belongs to another object now.
     fn reset_unless(&mut self, uid: &Name) {
         if self.uid != *uid {
-            *self = ObjectState { uid: uid.clone(), ..ObjectState::default() };
+            *self =
+                ObjectState { uid: uid.clone(), traces: std::mem::take(&mut self.traces), ..ObjectState::default() };
         }
     }
 

@@ -15,6 +15,8 @@ use super::write_conflict::WriteConflict;
 use crate::events::Event;
 use crate::feedback::Feedback;
 use crate::key::Key;
+use crate::lane::Lane;
+use crate::metrics::{Load, Loaded};
 use crate::objects::Kind;
 use crate::reasons::EventReason;
 use crate::requests::{Budget, ByteBudget, PodsBudget};
@@ -52,6 +54,21 @@ impl Context {
         let (spec_budget, status_budget) = (Budget::new(200, 400), Budget::new(200, 400));
         let (byte_budget, pods_budget) = (ByteBudget::new(status_rate), PodsBudget::new(status_rate));
         Context { objects, queues, feedback, spec_budget, status_budget, byte_budget, pods_budget }
+    }
+}
+
+impl Loaded for Context {
+    fn load(&self) -> Load {
+        let now = Instant::now();
+        Load {
+            placement_queue: self.queues.reconcile.of(Lane::Placement).due(),
+            addresses_queue: self.queues.reconcile.of(Lane::Addresses).due(),
+            reservations_queue: self.queues.reservations.due(),
+            spec_budget: self.spec_budget.used(now),
+            status_budget: self.status_budget.used(now),
+            byte_budget: self.byte_budget.used(now),
+            pods_budget: self.pods_budget.used(now),
+        }
     }
 }
 
@@ -143,6 +160,11 @@ impl<M: Default> Pass<M> {
 
     /// Notes a successful write of a status of so many bytes, whose request began at this time.
     pub fn wrote_status(&mut self, bytes: usize, began: Instant) {
+        let took = began.elapsed();
+        self.context.feedback.report.metrics.status_write.observe(took.as_secs_f64());
+        for trace in std::mem::take(&mut self.state.traces) {
+            trace.status_written(&self.key, took);
+        }
         self.state.succeeded();
         self.state.pace.wrote(&self.context.byte_budget, bytes, began);
         let awaited_by = std::mem::take(&mut self.state.awaited_by);
@@ -183,6 +205,9 @@ impl<M: Default> Pass<M> {
     /// Notes a failed request. Returns what follows, or `None` if the newest version is known now and the caller should
     /// try again at once.
     pub async fn failed(&mut self, failure: Failure) -> Option<Next> {
+        if matches!(failure, Failure::Outdated) {
+            self.context.feedback.report.metrics.conflicts.inc();
+        }
         let failure = match failure {
             Failure::Outdated => match requests::get(&self.context.objects, &self.key).await {
                 Ok(live) => {

@@ -13,12 +13,13 @@ use super::pass::{Next, Part, Pass};
 use super::requests::{Failure, patch_spec, put_status};
 use super::strategy::Strategy;
 use super::wanted_status::{WantedStatus, wanted_status};
+use crate::gateway::Findings;
 use crate::key::Key;
 use crate::ledger::Ledger;
 use crate::objects::{Kind, Object};
 use crate::status::{
     Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete, is_newer,
-    is_up_to_date, json_bytes, spec_is_not_written, time_of,
+    is_newer_in, is_up_to_date, json_bytes, spec_is_not_written, time_of,
 };
 use crate::term_ledger::TermLedger;
 use crate::watch::Live;
@@ -29,12 +30,20 @@ const ATTEMPTS: usize = 4;
 /// Writes whole statuses, and the addresses that the ledger chose for Egresses.
 pub struct Standalone<L> {
     ledger: TermLedger<L>,
+    gateway: Option<Arc<Findings>>,
 }
 
 impl<L: Ledger> Standalone<L> {
-    /// Writes what this ledger says.
-    pub fn new(ledger: TermLedger<L>) -> Standalone<L> {
-        Standalone { ledger }
+    /// Writes what this ledger says. With a gateway, Egresses show what that has realised.
+    pub fn new(ledger: TermLedger<L>, gateway: Option<Arc<Findings>>) -> Standalone<L> {
+        Standalone { ledger, gateway }
+    }
+
+    /// Whether a later leader has written the status that is there.
+    fn is_overtaken(&self, live: &Live, wanted: &WantedStatus) -> bool {
+        let (there, managers, cluster) = (&live.status, &live.managers, self.ledger.cluster());
+        wanted.index.is_some_and(|at| is_newer(there, managers, cluster, at))
+            || is_newer_in("term", there, managers, cluster, self.ledger.term())
     }
 
     /// The fields that the spec of an Egress lacks, and who removed them if somebody did. `None` if it lacks none.
@@ -52,7 +61,8 @@ impl<L: Ledger> Standalone<L> {
     /// The status that an object should have, complete. `None` if the ledger has nothing to say about it.
     fn wanted(&self, pass: &Pass<()>, live: &Arc<Live>) -> Option<WantedStatus> {
         let time = time_of(Timestamp::now().as_second());
-        let mut wanted = wanted_status(&self.ledger, &pass.context.feedback, &pass.key, live, &time)?;
+        let gateway = self.gateway.as_deref();
+        let mut wanted = wanted_status(&self.ledger, &pass.context.feedback, gateway, &pass.key, live, &time)?;
         if let Some(refusal) = &pass.state.spec_refusal {
             spec_is_not_written(&mut wanted.status, &refusal.why, live.generation, &time);
         }
@@ -120,7 +130,7 @@ impl<L: Ledger> Strategy for Standalone<L> {
                 return Next::At(at);
             }
             let Some(wanted) = self.wanted(pass, &live) else { return Next::UpToDate };
-            if wanted.index.is_some_and(|at| is_newer(&live.status, &live.managers, self.ledger.cluster(), at)) {
+            if self.is_overtaken(&live, &wanted) {
                 debug!(object = %pass.key, "the status is newer than this replica's ledger");
                 return Next::UpToDate;
             }

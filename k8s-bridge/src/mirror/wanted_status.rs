@@ -8,12 +8,14 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::feedback::Feedback;
+use crate::gateway::Findings;
 use crate::key::Key;
 use crate::ledger::Ledger;
 use crate::objects::{Kind, Object};
 use crate::status::{
-    IpAddressState, IpPoolStatus, Observed, STATUS_MAX, SpecDiff, addresses_were_chosen, compare, cut_to_size,
-    egress_status, external_ip_pool_status, ip_pool_status, pool_changed, pool_entries, refuse,
+    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, addresses_were_chosen, compare,
+    cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
+    realised_status, refuse,
 };
 use crate::term_ledger::TermLedger;
 use crate::watch::Live;
@@ -36,10 +38,12 @@ pub struct WantedStatus {
     pub is_whole: bool,
 }
 
-/// The wanted status. `None` if the ledger neither knows nor refuses this object.
+/// The wanted status. `None` if the ledger neither knows nor refuses this object, or if it is an Egress and the
+/// gateway has not said yet what is realised.
 pub fn wanted_status<L: Ledger>(
     ledger: &TermLedger<L>,
     feedback: &Feedback,
+    gateway: Option<&Findings>,
     key: &Key,
     live: &Live,
     now: &str,
@@ -47,7 +51,13 @@ pub fn wanted_status<L: Ledger>(
     let from_rows = match key.kind {
         Kind::IpPool => ip_pool(ledger, key, live),
         Kind::ExternalIpPool => external_ip_pool(ledger, key, live),
-        Kind::Egress => egress(ledger, key, live),
+        Kind::Egress => match gateway {
+            None => egress(ledger, key, live, None),
+            Some(findings) => egress(ledger, key, live, Some(&findings.realised(&key.name)?)).map(|mut wanted| {
+                loses_pods(&mut wanted.status, findings.older(&key.name).as_ref(), &live.status, now);
+                wanted
+            }),
+        },
         _ => None,
     };
     let Some(mut refusal) = feedback.refusal(key) else { return from_rows };
@@ -157,12 +167,21 @@ fn read_ip_pool<L: Ledger>(
     }
 }
 
-fn egress<L: Ledger>(ledger: &TermLedger<L>, key: &Key, live: &Live) -> Option<WantedStatus> {
-    let cluster = ledger.cluster();
+fn egress<L: Ledger>(
+    ledger: &TermLedger<L>,
+    key: &Key,
+    live: &Live,
+    realised: Option<&Realisations>,
+) -> Option<WantedStatus> {
+    let (cluster, term) = (ledger.cluster(), ledger.term());
     let (row, rest, status) = ledger.read(|ledger| {
         let row = ledger.tables().egresses().get(&key.name).filter(|row| row.uid == live.uid)?;
         let rest = ledger.tables().egress_rest(&key.name);
-        Some((row.clone(), rest, egress_status(ledger, row, cluster)))
+        let status = match realised {
+            Some(realised) => realised_status(ledger, row, realised, cluster, term),
+            None => egress_status(ledger, row, cluster),
+        };
+        Some((row.clone(), rest, status))
     })?;
     let is_known = match (&live.object, live.asked()) {
         (Ok(Object::Egress(egress)), Some(Action::PutEgress(put))) => {

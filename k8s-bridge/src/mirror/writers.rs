@@ -142,7 +142,8 @@ impl<S: Strategy> Writers<S> {
                 continue;
             }
             self.busy.insert(key.clone(), false);
-            let state = self.states.remove(&key).unwrap_or_default();
+            let mut state = self.states.remove(&key).unwrap_or_default();
+            self.context.queues.traces.hand_over(&key, &mut state.traces);
             let mut pass = Pass { context: self.context.clone(), key, state };
             let strategy = self.strategy.clone();
             self.passes.spawn(async move {
@@ -156,7 +157,10 @@ impl<S: Strategy> Writers<S> {
     }
 
     fn passed(&mut self, passed: Passed<S::Remembered>) {
-        let Passed { key, state, next } = passed;
+        let Passed { key, mut state, next } = passed;
+        if next == Next::UpToDate {
+            state.traces.clear();
+        }
         let again = self.busy.remove(&key).unwrap_or_default();
         match next {
             Next::At(_) if state.pace.is_held_back() => self.held_back.add(&key, Instant::now()),

@@ -22,7 +22,7 @@ pub use egress::{AppliedTo, Bandwidth, Egress, EgressSpec};
 pub use managed_fields::{FIELD_MANAGER, Manager};
 pub use metadata::{ObjectMeta, OwnerReference};
 pub use namespace::Namespace;
-pub use node::{Node, NodeCondition, NodeSpec, NodeStatus, Taint};
+pub use node::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, Taint};
 pub use pod::{Pod, PodIp, PodSpec, PodStatus};
 pub use pool::{ExternalIpPool, ExternalIpPoolSpec, IpPool, IpPoolSpec, IpRange, SubnetInfo};
 pub use selector::{LabelSelector, LabelSelectorRequirement};

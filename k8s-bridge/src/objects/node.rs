@@ -26,6 +26,12 @@ pub struct NodeSpec {
     /// Taints.
     #[serde(default, deserialize_with = "null_is_default")]
     pub taints: Vec<Taint>,
+    /// Whether it is cordoned.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub unschedulable: bool,
+    /// The networks of its Pods, if Kubernetes allots them.
+    #[serde(default, rename = "podCIDRs", deserialize_with = "null_is_default")]
+    pub pod_cidrs: Vec<Name>,
 }
 
 /// One taint of a Node.
@@ -41,6 +47,20 @@ pub struct NodeStatus {
     /// Conditions.
     #[serde(default, deserialize_with = "null_is_default")]
     pub conditions: Vec<NodeCondition>,
+    /// Its addresses and host names.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub addresses: Vec<NodeAddress>,
+}
+
+/// One item of `status.addresses`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct NodeAddress {
+    /// `InternalIP`, `ExternalIP`, `Hostname`, ...
+    #[serde(default, rename = "type")]
+    pub kind: Name,
+    /// The address or the name.
+    #[serde(default)]
+    pub address: Name,
 }
 
 /// One condition of a Node.
@@ -54,4 +74,7 @@ pub struct NodeCondition {
     /// When `status` last changed.
     #[serde(default, rename = "lastTransitionTime")]
     pub since: Option<Timestamp>,
+    /// Why it has this status, for people.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub message: Name,
 }

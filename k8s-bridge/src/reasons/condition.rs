@@ -19,6 +19,8 @@ pub enum ConditionType {
     IPAssigned,
     /// Whether the addresses of an Egress could be written into its spec. Only there while they could not.
     SpecWritten,
+    /// Whether an Egress gets all Pods that it selects. Only there while it does not.
+    AppliedToAll,
     /// Whether a StatefulSet counts as it is written.
     Accepted,
     /// Whether each replica of a StatefulSet has its addresses.
@@ -72,6 +74,8 @@ reasons! {
     NONE_FREE = "NoneFree";
     /// Antrea's agents do not know all addresses of a StatefulSet.
     NOT_LISTED = "NotListed";
+    /// An older Egress selects some of the same Pods.
+    OLDER_EGRESS = "OlderEgress";
     /// A StatefulSet wants no addresses any more.
     RELEASING = "Releasing";
     /// An object is too large for an entry of the log.

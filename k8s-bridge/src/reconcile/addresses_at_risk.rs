@@ -17,6 +17,9 @@ type Ordinal = (StatefulSetId, u32);
 ///
 /// An address is at risk if its ordinal loses it, or from now on keeps it only for a time, and either has no Pod bound
 /// or has one that the action says is gone. In the latter case the Pod's successor may run already.
+///
+/// So is an address that is replaced without a new template. A Pod that runs with it and is bound only afterwards would
+/// seem to use the new one (R7.8), and no rollout ends that Pod before the old one is freed.
 pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -> AddressesAtRisk {
     let leaving = ordinal_of_leaving_pod(ledger, action);
     let exposed = |ordinal: &Ordinal| {
@@ -27,7 +30,9 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
     let mut retained = BTreeSet::new();
     for change in changes {
         match &change.event {
-            Event::Released { address, pool, holder: Holder::Ordinal { id, ordinal, .. }, .. } => {
+            Event::Transferred { .. } if matches!(action, Action::Reserve(_)) => {}
+            Event::Transferred { address, pool, to: Holder::Ordinal { id, ordinal, former: true }, .. }
+            | Event::Released { address, pool, holder: Holder::Ordinal { id, ordinal, .. }, .. } => {
                 let at = (id.clone(), *ordinal);
                 if exposed(&at) {
                     let held = at_risk.entry(at.0).or_default().entry(at.1).or_default();
@@ -316,6 +321,14 @@ mod tests {
         let Action::PutPool(same) = pool("a", 1) else { unreachable!("it is a pool") };
         let more = vec![RangeSpec::StartEnd("10.0.1.10".into(), "10.0.1.251".into())];
         assert_eq!(found(&mut ledger, Action::PutPool(PutPool { ranges: more, ..same })), of(0..0));
+    }
+
+    /// The Pod of ordinal 1 keeps the former addresses of all, so none is freed yet.
+    #[test]
+    fn addresses_that_are_replaced_without_a_rollout_are_at_risk() {
+        let Action::PutPool(put) = pool("a", 3) else { unreachable!("it is a pool") };
+        let another = Action::PutPool(PutPool { uid: "another".into(), ..put });
+        assert_eq!(found(&mut ledger(three()), another), lines([0, 2]));
     }
 
     fn settings() -> PutSettings {

@@ -1,5 +1,7 @@
 //! A reconcile pass: all that is due in a lane is looked at together.
 
+use tokio::time::Instant;
+
 use super::reconciler::Reconciler;
 use crate::key::Key;
 use crate::lane::Lane;
@@ -27,6 +29,7 @@ impl<L: Ledger> Reconciler<L> {
     /// Reads these objects, and proposes what they ask for. A command that may free addresses in use is proposed by a
     /// later pass, once the API server has been asked for their Pods.
     pub async fn pass(&self, keys: Vec<Key>) -> Result<(), Deposed> {
+        let began = Instant::now();
         let (lost, mut asked) = self.asked(keys).await;
         let untold = self.lose_pods(lost).await?;
         asked.retain(|asked| !untold.contains(&asked.key));
@@ -42,6 +45,7 @@ impl<L: Ledger> Reconciler<L> {
             }
             self.propose(step).await?;
         }
+        self.feedback.report.metrics.reconcile.observe(began.elapsed().as_secs_f64());
         Ok(())
     }
 }

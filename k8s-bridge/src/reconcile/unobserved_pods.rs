@@ -99,7 +99,15 @@ impl<L: Ledger> Reconciler<L> {
                     entries.extend([first, rest]);
                 }
                 // A replica that does not lead now may go on leading in the same term, if it could not hand over.
-                Err(error) => unknown.extend(entry.iter().map(|found| (found.id.clone(), error.to_string()))),
+                Err(error) => {
+                    for found in entry {
+                        // The Pod may be bound all the same, and would then stay so if no watch ever shows it.
+                        if matches!(error, Unproposed::Again(_)) {
+                            self.note_ahead(found);
+                        }
+                        unknown.insert(found.id.clone(), error.to_string());
+                    }
+                }
             }
         }
         unknown

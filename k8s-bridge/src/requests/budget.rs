@@ -39,6 +39,12 @@ impl Budget {
         now.max((full_at + time_of(units, self.rate)).checked_sub(self.burst).unwrap_or(now))
     }
 
+    /// The share of the burst that is in use. It is above 1 while takers wait.
+    pub fn used(&self, now: Instant) -> f64 {
+        let full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(now);
+        full_at.saturating_duration_since(now).div_duration_f64(self.burst)
+    }
+
     /// Whether the whole burst is available.
     pub fn is_full(&self, now: Instant) -> bool {
         self.full_at.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|at| at <= now)
@@ -76,6 +82,7 @@ mod tests {
         let at = |millis| begin + Duration::from_millis(millis);
         let times: Vec<Instant> = (0..5).map(|_| budget.take(begin)).collect();
         assert_eq!(times, [at(0), at(0), at(0), at(100), at(200)]);
+        assert!((budget.used(at(350)) - 0.5).abs() < 0.01);
         // Two periods later two requests have come back. Both were given away before.
         assert_eq!(budget.take(at(200)), at(300));
         // After a long rest there is one burst, not more.

@@ -47,6 +47,11 @@ impl ByteBudget {
         }
     }
 
+    /// See [`Budget::used`].
+    pub fn used(&self, now: Instant) -> f64 {
+        self.all.used(now)
+    }
+
     /// The shortest time from a write of so many bytes to the next one of the same object.
     pub fn pace(&self, bytes: usize) -> Duration {
         Duration::from_millis((bytes as u64).saturating_mul(SHARE * 1_000) / self.rate.max(1))

@@ -54,6 +54,11 @@ impl PodsBudget {
         }
     }
 
+    /// See [`Budget::used`].
+    pub fn used(&self, now: Instant) -> f64 {
+        self.all.used(now)
+    }
+
     fn namespaces(&self) -> MutexGuard<'_, BTreeMap<Name, Budget>> {
         self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
     }

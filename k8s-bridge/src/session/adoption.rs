@@ -2,6 +2,8 @@
 //!
 //! Claims that contradict each other are reported one by one and take nothing from anybody. The claims of running Pods
 //! go first.
+//!
+//! A restored group adopts again. There an address that is in use is taken from whoever else holds it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,9 +15,10 @@ use holdfast_statemachine::{Action, Name};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::claims::{Claims, PoolClaims};
+use super::claims::{Claims, PoolClaims, names_a_pod};
 use super::ended::Ended;
 use super::fit::Unfit;
+use super::restored::Restored;
 use crate::events::Event;
 use crate::feedback::Feedback;
 use crate::key::Key;
@@ -60,9 +63,74 @@ impl<L: Ledger> Adoption<L> {
     /// Adopts everything that the first lists show.
     pub async fn complete(&self, reconciler: &Reconciler<L>, services: &Services<L>) -> Result<(), Deposed> {
         self.feedback.report.enter(Phase::Adopting);
+        let is_restored = self.ledger.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.restored));
+        if is_restored {
+            self.update_pools().await?;
+        }
         self.declare(reconciler).await?;
         let mut passed_over = PassedOver::default();
-        let items = self.claims(services, &mut passed_over).await;
+        let claims = Claims { ledger: &self.ledger, cache: &self.objects.cache, mode: self.mode };
+        let PoolClaims { used, others, left_out } = claims.of_pools();
+        for (pool, why) in left_out {
+            self.pass_over(pool, why, &mut passed_over);
+        }
+        let (mut running, mut external) = (Vec::new(), Vec::new());
+        if self.mode == Mode::Standalone {
+            // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim there.
+            running = claims.of_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
+            external = services.to_adopt().await;
+            external.extend(claims.of_egresses());
+        }
+        let items = [used, running, others, external];
+        if is_restored {
+            self.overrule(items, &mut passed_over).await?;
+        } else {
+            self.hold(&items.concat(), &mut passed_over).await?;
+        }
+        self.propose(Adopt::End).await?;
+        // A leader that is deposed before this does not know the result, and the next one adopts anew.
+        self.feedback.report.change(|state| state.passed_over = passed_over);
+        let conflicts = self.ledger.read(|ledger| ledger.tables().adoption().map_or(0, |row| row.conflicts_total));
+        info!(conflicts, "adopted");
+        Ok(())
+    }
+
+    /// Gives the pools of a restored ledger the ranges that they have now. The reconciler might first wait to bind
+    /// Pods, which an adoption refuses. Nothing is at risk here, because the claims of all Pods follow.
+    async fn update_pools(&self) -> Result<(), Deposed> {
+        for kind in [Kind::IpPool, Kind::ExternalIpPool] {
+            for (_, live) in self.objects.cache.all(kind) {
+                let Some(put) = live.asked_pool() else { continue };
+                let known = self.ledger.read(|it| Some(it.tables().pools().get(&put.pool)?.wanted.ranges.clone()));
+                if known.is_some_and(|ranges| ranges != put.ranges) {
+                    // The reconciler reports a refusal later.
+                    self.act(Action::PutPool(put)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adopts claims into a restored ledger. What is in use is first taken from whoever else holds it there.
+    async fn overrule(&self, items: [Vec<AdoptItem>; 4], passed_over: &mut PassedOver) -> Result<(), Deposed> {
+        let restored = Restored { ledger: &self.ledger, cache: &self.objects.cache };
+        let [used, running, others, external] = &items;
+        let certain: Vec<&AdoptItem> = used.iter().chain(running).chain(external).collect();
+        // The status of a Pod shows neither its further interfaces nor an address that it has just got.
+        let likely: Vec<&AdoptItem> = others.iter().filter(|item| names_a_pod(item)).collect();
+        let revoked = restored.to_revoke(&[certain, likely]);
+        for entry in revoked.chunks(ENTRY_MAX) {
+            if let Some(why) = self.propose(Adopt::Revoke(entry.to_vec())).await? {
+                warn!(why, "addresses that are in use stay with their holders, and are listed as conflicts");
+            }
+        }
+        for part in items {
+            self.hold(&restored.unrecorded(part), passed_over).await?;
+        }
+        Ok(())
+    }
+
+    async fn hold(&self, items: &[AdoptItem], passed_over: &mut PassedOver) -> Result<(), Deposed> {
         info!(items = items.len(), "adopting what the Kubernetes API says is held");
         let mut entries: VecDeque<Vec<AdoptItem>> = items.chunks(ENTRY_MAX).map(<[AdoptItem]>::to_vec).collect();
         while let Some(mut entry) = entries.pop_front() {
@@ -76,35 +144,12 @@ impl<L: Ledger> Adoption<L> {
                 }
                 Some(why) => {
                     for item in &entry {
-                        self.pass_over(claimant(item), format!("{why}: {item:?}"), &mut passed_over);
+                        self.pass_over(claimant(item), format!("{why}: {item:?}"), passed_over);
                     }
                 }
             }
         }
-        self.propose(Adopt::End).await?;
-        // A leader that is deposed before this does not know the result, and the next one adopts anew.
-        self.feedback.report.change(|state| state.passed_over = passed_over);
-        let conflicts = self.ledger.read(|ledger| ledger.tables().adoption().map_or(0, |row| row.conflicts_total));
-        info!(conflicts, "adopted");
         Ok(())
-    }
-
-    async fn claims(&self, services: &Services<L>, passed_over: &mut PassedOver) -> Vec<AdoptItem> {
-        let claims = Claims { ledger: &self.ledger, cache: &self.objects.cache, mode: self.mode };
-        let PoolClaims { used: mut items, others, left_out } = claims.of_pools();
-        for (pool, why) in left_out {
-            self.pass_over(pool, why, passed_over);
-        }
-        if self.mode == Mode::Antrea {
-            items.extend(others);
-            return items;
-        }
-        let of_running_pods = claims.of_running_pods(items.iter().chain(&others));
-        items.extend(of_running_pods);
-        items.extend(others);
-        items.extend(services.to_adopt().await);
-        items.extend(claims.of_egresses());
-        items
     }
 
     /// Declares pools and Nodes, until the ledger knows or refuses each.
@@ -133,11 +178,15 @@ impl<L: Ledger> Adoption<L> {
         is_known || self.feedback.refusal(key).is_some()
     }
 
-    /// Proposes until there is an outcome, and reports its conflicts. Returns why it is refused, if it is.
     async fn propose(&self, adopt: Adopt) -> Result<Option<String>, Deposed> {
+        self.act(Action::Adopt(adopt)).await
+    }
+
+    /// Proposes until there is an outcome, and reports its conflicts. Returns why it is refused, if it is.
+    async fn act(&self, action: Action) -> Result<Option<String>, Deposed> {
         let mut failures = 0;
         loop {
-            match self.ledger.propose(vec![Action::Adopt(adopt.clone())]).await {
+            match self.ledger.propose(vec![action.clone()]).await {
                 Ok(outcomes) => {
                     return match outcomes.into_iter().next() {
                         Some(Ok(outcome)) => {
@@ -161,7 +210,7 @@ impl<L: Ledger> Adoption<L> {
 
     fn report_conflict(&self, note: &Note) {
         let Note::Conflict(conflict) = note else { return };
-        warn!(%conflict, "a claim is not adopted");
+        warn!(%conflict, "a claim contradicts the ledger");
         let about = about(conflict);
         let uid = self.uid(&about);
         self.feedback.recorder.record(Event::new(about, uid, EventReason::AdoptConflict, conflict.to_string()));

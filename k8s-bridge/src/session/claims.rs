@@ -54,10 +54,8 @@ impl<L: Ledger> Claims<'_, L> {
                     Ok((_, by)) if self.mode == Mode::Antrea && !self.is_wanted(&key.name, &by) => {}
                     Err(_) if self.mode == Mode::Antrea => {}
                     Ok((address, by)) => {
-                        let names_a_pod =
-                            matches!(&by, AdoptedBy::Ordinal { pod: Some(_), .. } | AdoptedBy::Owner(Owner::Pod(_)));
                         let item = AdoptItem::Address { pool: pool.clone(), address, by };
-                        match names_a_pod {
+                        match names_a_pod(&item) {
                             _ if self.is_used(&item) => claims.used.push(item),
                             true => claims.others.push(item),
                             false => reserved.push(item),
@@ -195,6 +193,12 @@ impl<L: Ledger> Claims<'_, L> {
     }
 }
 
+/// Whether a claim is for a Pod that exists.
+pub(super) fn names_a_pod(item: &AdoptItem) -> bool {
+    let AdoptItem::Address { by, .. } = item else { return false };
+    matches!(by, AdoptedBy::Ordinal { pod: Some(_), .. } | AdoptedBy::Owner(Owner::Pod(_)))
+}
+
 /// The addresses that a Pod runs with.
 fn addresses_in_use(pod: &Live) -> Vec<IpAddr> {
     match &pod.object {
@@ -206,7 +210,7 @@ fn addresses_in_use(pod: &Live) -> Vec<IpAddr> {
 }
 
 /// The pool and the address of a claim, and the Pod that uses the address or is to use it.
-fn pod_of(item: &AdoptItem) -> Option<(&PoolId, IpAddr, Key)> {
+pub(super) fn pod_of(item: &AdoptItem) -> Option<(&PoolId, IpAddr, Key)> {
     let AdoptItem::Address { pool, address, by } = item else { return None };
     let pod = match by {
         AdoptedBy::Ordinal { pod: Some(pod), .. } | AdoptedBy::Owner(Owner::Pod(pod)) => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_statemachine::adopt::Mode;
 use kube::{Client, Resource};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::error;
 
@@ -16,6 +16,7 @@ use super::options::Options;
 use crate::antrea::Antrea;
 use crate::events::{self, Recorder};
 use crate::feedback::Feedback;
+use crate::gateway::{Findings, Source, Tracker};
 use crate::lane::Lane;
 use crate::ledger::Ledger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
@@ -25,8 +26,8 @@ use crate::reminders::Reminders;
 use crate::report::Report;
 use crate::term_ledger::TermLedger;
 use crate::watch::{
-    Egresses, ExternalIpPools, Informer, IpPools, Namespaces, Nodes, Objects, Pods, StatefulSets, Watchable, Watched,
-    WorkQueues,
+    Egresses, ExternalIpPools, Informer, IpPools, Namespaces, Nodes, Objects, Pods, Sighting, StatefulSets, Watchable,
+    Watched, WorkQueues,
 };
 
 /// What the parts of the bridge share during one term. Each part gets only what it uses.
@@ -72,7 +73,9 @@ impl<L: Ledger> LeaderSession<L> {
         tasks.spawn(session.feed().run());
         tasks.spawn(session.services().run());
         LeaderSession::prove(&mut tasks, &reconciler);
-        let lists = session.follow_objects(&mut tasks, options.mode);
+        let source = options.gateway.clone().map(Source::new);
+        let (findings, sightings) = source.as_ref().map(|source| session.serve_gateway(&mut tasks, source)).unzip();
+        let lists = session.follow_objects(&mut tasks, options.mode, sightings);
         report.begin_lanes(lists.iter().map(|list| Lane::of(list.kind)));
         // Only the first start of a group needs the lists of all kinds at once, because claims of one kind may
         // contradict those of another.
@@ -89,7 +92,7 @@ impl<L: Ledger> LeaderSession<L> {
         let mut lanes = JoinSet::new();
         for lane in session.lanes(&lists, &reconciler, options.status_rate) {
             match options.mode {
-                Mode::Standalone => lanes.spawn(lane.run(Standalone::new(session.ledger.clone()))),
+                Mode::Standalone => lanes.spawn(lane.run(Standalone::new(session.ledger.clone(), findings.clone()))),
                 Mode::Antrea => lanes.spawn(lane.run(Antrea::new(session.ledger.clone()))),
             };
         }
@@ -121,6 +124,7 @@ impl<L: Ledger> LeaderSession<L> {
     fn lanes(&self, lists: &[FirstList], reconciler: &Arc<Reconciler<L>>, status_rate: u64) -> Vec<LaneSession<L>> {
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         let context = Arc::new(Context::new(objects, queues, feedback, status_rate));
+        self.feedback.report.metrics.follow(Arc::<Context>::downgrade(&context));
         let lists_of = |lane| lists.iter().filter(move |list| Lane::of(list.kind) == lane).cloned().collect::<Vec<_>>();
         let with_lists =
             Lane::ALL.into_iter().map(|lane| (lane, lists_of(lane))).filter(|(_, lists)| !lists.is_empty());
@@ -170,12 +174,32 @@ impl<L: Ledger> LeaderSession<L> {
         }
     }
 
+    /// Starts what the Egress gateway needs. Returns what the mirror reads, and where the informers tell what they see.
+    fn serve_gateway(
+        &self,
+        tasks: &mut JoinSet<()>,
+        source: &Source,
+    ) -> (Arc<Findings>, mpsc::UnboundedSender<Sighting>) {
+        let findings = Arc::new(Findings::new(self.objects.clone(), self.queues.clone()));
+        tasks.spawn(findings.clone().follow(source.view.clone(), self.ledger.term()));
+        let (sender, sightings) = mpsc::unbounded_channel();
+        let tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
+        tasks.spawn(tracker.run(self.objects.client.clone(), sightings));
+        (findings, sender)
+    }
+
     /// Follows the kinds that the mode needs.
-    fn follow_objects(&self, tasks: &mut JoinSet<()>, mode: Mode) -> Vec<FirstList> {
+    fn follow_objects(
+        &self,
+        tasks: &mut JoinSet<()>,
+        mode: Mode,
+        sightings: Option<mpsc::UnboundedSender<Sighting>>,
+    ) -> Vec<FirstList> {
         let informer = Informer {
             objects: self.objects.clone(),
             queues: self.queues.clone(),
             report: self.feedback.report.clone(),
+            sightings,
         };
         let mut listed = vec![
             follow::<Namespaces>(&informer, tasks),

@@ -8,7 +8,8 @@
 //! | `fit` | checks that the API server is what the mode needs |
 //! | `until_fit` | waits until it is, or refuses a group that has never adopted |
 //! | `claims` | reads what the Kubernetes API says about who holds which address |
-//! | `adoption` | makes that the ledger's state, on the first start of a group |
+//! | `restored` | compares that with a restored ledger |
+//! | `adoption` | makes it the ledger's state, on the first start of a group and after a restore |
 //! | `lane_session` | runs one lane during one term |
 //! | `leader_session` | runs the bridge during one term |
 //! | `term_client` | keeps a replica that does not lead from writing |
@@ -26,6 +27,7 @@ pub mod group_lease;
 mod lane_session;
 mod leader_session;
 mod options;
+mod restored;
 mod run;
 mod term_client;
 mod until_fit;

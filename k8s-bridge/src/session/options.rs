@@ -1,12 +1,15 @@
 //! What whoever starts the bridge decides.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_statemachine::adopt::Mode;
 
+use crate::gateway::GatewayView;
+
 /// Options of the bridge.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// Whether Holdfast alone decides about the objects, or works beside Antrea.
     pub mode: Mode,
@@ -19,6 +22,8 @@ pub struct Options {
     /// How often the leader checks that the Kubernetes API still fits the mode, and looks for Warnings to repeat.
     /// Within [`Options::RECHECK_PERIODS`].
     pub recheck_period: Duration,
+    /// The view of the Egress gateway, if agents realise Egresses. That needs mode `standalone`.
+    pub gateway: Option<Arc<GatewayView>>,
 }
 
 impl Options {
@@ -39,6 +44,7 @@ impl Default for Options {
             // etcd keeps 5 to 10 minutes of writes: at most 300 MiB of its usual 2 GiB.
             status_rate: 512 << 10,
             recheck_period: Duration::from_mins(1),
+            gateway: None,
         }
     }
 }

@@ -41,7 +41,8 @@ pub async fn until_fit<L: Ledger>(
     let mut failures = 0;
     while let Err(unfit) = check(ledger, client, lease, mode, report).await {
         let is_other_group = matches!(unfit, Unfit::OtherGroup { .. });
-        if !is_other_group && !ledger.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.complete)) {
+        let has_adopted = ledger.read(|it| it.tables().adoption().is_some_and(|row| row.complete || row.restored));
+        if !is_other_group && !has_adopted {
             return Err(unfit);
         }
         report.unfit(&unfit);

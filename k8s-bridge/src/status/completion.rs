@@ -1,9 +1,15 @@
 //! Completes a wanted `status` with what only the object knows, and compares it with the one that is there.
 
+use std::collections::BTreeSet;
+
+use holdfast_statemachine::Name;
 use serde_json::{Map, Value};
 
 use crate::objects::{Kind, Manager};
 use crate::reasons::{ConditionReason, ConditionType};
+
+/// The most older Egresses that a message names.
+const OLDER_MAX: usize = 3;
 
 /// Why an object is not in force as it is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +75,30 @@ pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64
     );
 }
 
+/// Puts the condition `AppliedToAll` into the status of an Egress that loses Pods to these older ones. While they are
+/// not known, the condition stays as it is there.
+pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Value, now: &str) {
+    let shown = ConditionType::AppliedToAll;
+    let message = match older {
+        None => {
+            let mut conditions = there["conditions"].as_array().into_iter().flatten();
+            let before = conditions.find(|condition| condition["type"] == shown.to_string().as_str());
+            before.and_then(|condition| condition["message"].as_str()).map(str::to_owned)
+        }
+        Some(older) if older.is_empty() => None,
+        Some(older) => {
+            let named: Vec<&str> = older.iter().take(OLDER_MAX).map(|name| &**name).collect();
+            let es = if older.len() == 1 { "" } else { "es" };
+            let others = if older.len() > OLDER_MAX { " and others" } else { "" };
+            Some(format!("Pods that it selects use the older Egress{es} {}{others}", named.join(", ")))
+        }
+    };
+    if let Some(message) = message {
+        let why = Refusal { reason: ConditionReason::OLDER_EGRESS, message, generation: None };
+        put_condition(status, shown, &why, now);
+    }
+}
+
 /// Puts a condition that is `False` into a status, in the place of the one of its type.
 fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, now: &str) {
     let shown = shown.to_string();
@@ -121,8 +151,8 @@ pub fn complete(wanted: &mut Value, there: &Value, observed: Observed) {
     }
 }
 
-/// Whether a status needs no write. `holdfast.index` alone makes no difference: otherwise every entry would lead to
-/// one.
+/// Whether a status needs no write. `holdfast.index` and `holdfast.term` alone make no difference: otherwise every
+/// entry and every election would lead to one.
 pub fn is_up_to_date(there: &Value, wanted: &Value) -> bool {
     let (Some(there), Some(wanted)) = (there.as_object(), wanted.as_object()) else { return false };
     there.len() == wanted.len()

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::row::{EgressRow, PlacementRow};
+use holdfast_statemachine::session::Life;
 use holdfast_statemachine::{Ledger, Name};
 
 use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
@@ -42,7 +43,7 @@ pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
 /// `status`. Its singular fields show the first address that has a Node.
 pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressStatus {
     let placements = ledger.tables().placements();
-    let holdfast = Holdfast { cluster: cluster.into(), index: row.stamp.index };
+    let holdfast = Holdfast { cluster: cluster.into(), index: row.stamp.index, term: None };
     if row.items.iter().all(|item| item.pool.is_none()) {
         return EgressStatus { holdfast, ..EgressStatus::default() };
     }
@@ -62,7 +63,7 @@ pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressS
     }
 }
 
-fn allocated(ledger: &Ledger, row: &EgressRow) -> Condition {
+pub(super) fn allocated(ledger: &Ledger, row: &EgressRow) -> Condition {
     let total = row.items.len();
     let done = row.items.iter().filter(|item| item.granted().is_some()).count();
     if done == total {
@@ -96,30 +97,37 @@ fn assigned(ledger: &Ledger, row: &EgressRow, granted: &[(IpAddr, Option<&Placem
     let homeless = granted.iter().filter(|(_, placement)| placement.is_none());
     let homeless = homeless.map(|(address, _)| unplaced(ledger, *address));
     let staying = granted.iter().filter_map(|(address, placement)| stays(ledger, *address, (*placement)?));
-    let without = total - granted.len();
-    let unallocated = (without > 0)
-        .then(|| if total == 1 { "no address is allocated".to_owned() } else { format!("{without} not allocated") });
     Condition::new(
         ConditionType::IPAssigned,
         false,
         row.stamp.at,
         ConditionReason::ASSIGNMENT_ERROR,
-        counted(placed.len(), total, homeless.chain(unallocated).chain(staying)),
+        counted(placed.len(), total, homeless.chain(unallocated(granted.len(), total)).chain(staying)),
     )
+}
+
+/// Says that items have no address, if some have none.
+pub(super) fn unallocated(granted: usize, total: usize) -> Option<String> {
+    match total - granted {
+        0 => None,
+        _ if total == 1 => Some("no address is allocated".to_owned()),
+        without => Some(format!("{without} not allocated")),
+    }
 }
 
 /// Says that an address stays on a Node which is not ready, if it does. The ledger leaves an address there between two
 /// entries only where most Nodes of its pool are not ready.
 fn stays(ledger: &Ledger, address: IpAddr, placement: &PlacementRow) -> Option<String> {
-    let node = ledger.tables().nodes().get(&placement.node).filter(|node| !node.ready);
-    node.map(|_| format!("{address} stays: its Node is not ready, and neither are most others"))
+    let is_unready = ledger.tables().life(&placement.node) == Some(Life::NotReady);
+    is_unready.then(|| format!("{address} stays: its Node is not ready, and neither are most others"))
 }
 
 /// Says why no Node carries an address: how many Nodes fail which test.
-fn unplaced(ledger: &Ledger, address: IpAddr) -> String {
+pub(super) fn unplaced(ledger: &Ledger, address: IpAddr) -> String {
     let why = ledger.explain_address(address).unwrap_or_default();
     let tests = [
         (why.not_ready, "NotReady"),
+        (why.no_agent, "NoAgent"),
         (why.not_linux, "NotLinux"),
         (why.selector_mismatch, "SelectorMismatch"),
         (why.drained, "Drained"),
@@ -133,7 +141,7 @@ fn unplaced(ledger: &Ledger, address: IpAddr) -> String {
 }
 
 /// `2 of 3; why; why`, without the count where there is only one address.
-fn counted(done: usize, total: usize, why: impl Iterator<Item = String>) -> String {
+pub(super) fn counted(done: usize, total: usize, why: impl Iterator<Item = String>) -> String {
     let count = (total > 1).then(|| format!("{done} of {total}"));
     count.into_iter().chain(why).collect::<Vec<_>>().join("; ")
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::row::{EgressRow, PoolRow};
+use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind};
 use serde::Serialize;
 
@@ -14,6 +15,7 @@ use super::egress::{egress_spec, egress_status};
 use super::pool::{external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_entries};
 use super::shape::{EgressStatus, ExternalIpPoolStatus, IpPoolStatus, time_of};
 use crate::objects::{EgressSpec, ExternalIpPoolSpec, IpPoolSpec, Kind};
+use crate::reasons::ConditionReason;
 use crate::translate::{annotations, duration};
 
 /// A `v1` List.
@@ -113,7 +115,15 @@ fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Expor
     // With revision 0 the seconds are those of the object's own timestamp, else those of its first entry.
     metadata.creation_timestamp = (row.created.revision == 0).then(|| time_of(row.created.seconds));
     let spec = egress_spec(row, &ledger.tables().egress_rest(name));
-    Exported::Egress(Whole::new(Kind::Egress, metadata, spec, egress_status(ledger, row, cluster)))
+    let mut status = egress_status(ledger, row, cluster);
+    // Where agents realise Egresses, `True` means that they have done so, and no row says that.
+    if ledger.liveness() != Liveness::Kubelet
+        && let Some(assigned) = status.conditions.iter_mut().find(|it| it.reason == ConditionReason::ASSIGNED)
+    {
+        assigned.status = "Unknown";
+        assigned.message = format!("these Nodes are decided; holdfast egress get {name} shows what is realised");
+    }
+    Exported::Egress(Whole::new(Kind::Egress, metadata, spec, status))
 }
 
 fn external_ip_pool(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Exported {

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `shape` | declares the `status` of the three kinds, field by field |
 //! | `pool`, `egress` | make `spec` and `status` from rows |
+//! | `realised` | makes the `status` of an Egress from what agents have realised |
 //! | `reservation` | makes the `status` of a Reservation from the rows of a StatefulSet |
 //! | `completion` | completes a `status` with what only the object knows, and says whether it needs a write |
 //! | `awaited` | says who waits for what a new `status` shows |
@@ -21,6 +22,7 @@ mod egress_addresses;
 mod export;
 mod listed_address;
 mod pool;
+mod realised;
 mod reservation;
 mod shape;
 mod size;
@@ -29,7 +31,9 @@ mod size;
 mod tests;
 
 pub use awaited::{Awaited, awaited};
-pub use completion::{Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, refuse, spec_is_not_written};
+pub use completion::{
+    Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, loses_pods, refuse, spec_is_not_written,
+};
 pub use egress::{egress_spec, egress_status};
 pub use egress_addresses::{
     SpecDiff, addresses_were_chosen, chosen_address_was_removed, compare, drop_replaced_choices,
@@ -39,6 +43,7 @@ pub use listed_address::{ListedAddress, ListedPod, listed_items};
 pub use pool::{
     external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed, pool_entries,
 };
+pub use realised::{Realisation, Realisations, Realised, realised_status};
 pub use reservation::{
     ReservationStatus, ReservedBlock, RetainedOrdinals, ShownRevision, Times, cut_message, reservation_status,
     shows_reservation,

@@ -122,7 +122,7 @@ pub fn external_ip_pool_status(ledger: &Ledger, id: &PoolId, row: &PoolRow, clus
 }
 
 fn holdfast(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Holdfast {
-    Holdfast { cluster: cluster.into(), index: pool_changed(ledger, id, row).index }
+    Holdfast { cluster: cluster.into(), index: pool_changed(ledger, id, row).index, term: None }
 }
 
 /// When the rows that a pool's status shows last changed: its declaration, or the use of its addresses.

@@ -39,7 +39,7 @@ pub struct ExternalIpPoolStatus {
     pub holdfast: Holdfast,
 }
 
-/// `status` of an Egress. One whose addresses are of no pool has neither addresses nor conditions here.
+/// `status` of an Egress. A static one has addresses and a condition here only where agents realise it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct EgressStatus {
     /// The Node of the first address that has one. It is empty if none has.
@@ -91,6 +91,9 @@ pub struct Holdfast {
     pub cluster: Name,
     /// The index of the last log entry that changed this object's rows.
     pub index: u64,
+    /// The term of the leader that wrote what agents have realised. That is in no row, so `index` does not order it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub term: Option<u64>,
 }
 
 /// One condition.
@@ -100,7 +103,7 @@ pub struct Condition {
     /// What it is about.
     #[serde(rename = "type")]
     pub kind: ConditionType,
-    /// `True` or `False`.
+    /// `True`, `False` or `Unknown`.
     pub status: &'static str,
     /// When the rows that the condition is about last changed.
     pub last_transition_time: String,

@@ -4,14 +4,14 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_statemachine::command::{EgressItem, PutEgress};
+use holdfast_statemachine::command::{EgressItem, PutEgress, Selector};
 use holdfast_statemachine::row::EgressItemRow;
 use holdfast_statemachine::{Name, Tables, address};
 
 use super::diagnostics::Diagnostics;
 use super::translated::Warning;
 use super::uid::uid;
-use crate::objects::{Egress, EgressSpec, Kind, ObjectRef};
+use crate::objects::{AppliedTo, Egress, EgressSpec, Kind, ObjectRef};
 use crate::reasons::EventReason;
 use crate::rest::Rest;
 
@@ -27,7 +27,7 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
     let (metadata, spec) = (&egress.metadata, &egress.spec);
     let plural = !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty();
     let items = if plural { plural_items(spec, diagnostics) } else { singular_items(spec, diagnostics) };
-    selectors(spec, diagnostics);
+    selectors(&spec.applied_to, diagnostics);
     let rest = Rest { applied_to: spec.applied_to.clone(), bandwidth: spec.bandwidth.clone() }.to_text();
     if rest.len() > PutEgress::REST_MAX {
         let allowed = format!("appliedTo and bandwidth together are at most {} bytes of JSON", PutEgress::REST_MAX);
@@ -43,15 +43,24 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
     }
 }
 
-fn selectors(spec: &EgressSpec, diagnostics: &mut Diagnostics) {
-    let applied_to = &spec.applied_to;
-    for (name, selector) in
-        [("podSelector", &applied_to.pod_selector), ("namespaceSelector", &applied_to.namespace_selector)]
-    {
-        if let Some(selector) = selector {
-            diagnostics.selector(&format!("spec.appliedTo.{name}"), selector);
-        }
-    }
+/// The selectors of Namespaces and of Pods. As with Antrea, one that is missing matches everything, unless both are.
+fn selectors(applied_to: &AppliedTo, diagnostics: &mut Diagnostics) -> Option<(Selector, Selector)> {
+    let AppliedTo { pod_selector, namespace_selector } = applied_to;
+    let pods = pod_selector.as_ref().map(|it| diagnostics.selector("spec.appliedTo.podSelector", it));
+    let namespaces = namespace_selector.as_ref().map(|it| diagnostics.selector("spec.appliedTo.namespaceSelector", it));
+    (pods.is_some() || namespaces.is_some()).then(|| (namespaces.unwrap_or_default(), pods.unwrap_or_default()))
+}
+
+/// What the Egress of this name asks of a Pod's Namespace, and of the Pod. `None` if it selects nothing, because it has
+/// no selector or a malformed one.
+pub fn selects(name: &Name, applied_to: &AppliedTo) -> Option<(Selector, Selector)> {
+    let mut diagnostics = Diagnostics::new(reference(name));
+    let both = selectors(applied_to, &mut diagnostics);
+    diagnostics.finish(None).ok().and(both)
+}
+
+fn reference(name: &Name) -> ObjectRef {
+    ObjectRef { kind: Kind::Egress.name().into(), namespace: None, name: name.clone() }
 }
 
 fn address(field: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<IpAddr> {
@@ -126,7 +135,7 @@ fn named_addresses(put: &PutEgress) -> impl Iterator<Item = (IpAddr, bool)> {
 }
 
 fn shared(put: &PutEgress, (address, is_static): (IpAddr, bool), other: &Name) -> Warning {
-    let object = ObjectRef { kind: Kind::Egress.name().into(), namespace: None, name: put.name.clone() };
+    let object = reference(&put.name);
     let text = if is_static {
         format!("its static address {address} is also that of Egress {other}; both are recorded")
     } else {

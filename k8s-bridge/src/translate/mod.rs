@@ -29,7 +29,7 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
 
 pub use accepted::Accepted;
-pub use egress::shared_with;
+pub use egress::{selects as egress_selectors, shared_with};
 pub use pod::{
     PodWish, Remains, is_gone as pod_is_gone, member, named_and_used, names_others, remains, wish as pod_wish,
 };

@@ -12,13 +12,14 @@ use kube::client::Body;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Config, Event, watcher};
 use kube::{Client, Resource};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tower::service_fn;
 use tracing::{info, warn};
 
 use super::expiries::Expiries;
 use super::live::Live;
 use super::objects::Objects;
+use super::sighting::Sighting;
 use super::watched::{Watchable, Watched, shows_static_pod};
 use super::work_queues::WorkQueues;
 use crate::key::Key;
@@ -38,6 +39,8 @@ pub struct Informer {
     pub queues: Arc<WorkQueues>,
     /// Where people see whether watches are up.
     pub report: Arc<Report>,
+    /// Who else learns what is seen. It needs no bound, because its reader waits for nothing but it.
+    pub sightings: Option<mpsc::UnboundedSender<Sighting>>,
 }
 
 impl Informer {
@@ -82,6 +85,7 @@ impl Informer {
                 Ok(Event::Delete(object)) => self.deleted(object.key(), &object.live),
                 Ok(Event::InitDone) => {
                     self.forget_all_but(T::KIND, &std::mem::take(&mut shown));
+                    self.tell(|| Sighting::Listed(T::KIND));
                     let was_listed = listed.send_replace(true);
                     let objects = self.objects.cache.keys(T::KIND).len();
                     info!(kind = T::KIND.name(), objects, "{}", if was_listed { "listed again" } else { "listed" });
@@ -124,11 +128,24 @@ impl Informer {
         if before.as_ref().is_some_and(|before| before.resource_version == object.live.resource_version) {
             return;
         }
+        // Pods are told apart by their UIDs, and a list shows no deletion between two of one name.
+        if let Some(former) = before.as_ref().filter(|before| T::KIND == Kind::Pod && before.uid != object.live.uid) {
+            self.tell(|| Sighting::Gone { key: key.clone(), uid: former.uid.clone() });
+        }
+        self.tell(|| Sighting::Version { live: object.live.clone(), labels: object.labels.clone() });
         self.queue(key, before.as_deref());
+    }
+
+    fn tell(&self, sighting: impl FnOnce() -> Sighting) {
+        if let Some(sightings) = &self.sightings {
+            // The reader ends only with the leader session.
+            let _ = sightings.send(sighting());
+        }
     }
 
     /// Notes a deletion that a watch has shown.
     fn deleted(&self, key: Key, live: &Live) {
+        self.tell(|| Sighting::Gone { key: key.clone(), uid: live.uid.clone() });
         if shows_static_pod(live) {
             self.objects.cache.forget(std::slice::from_ref(&key));
         } else {
@@ -140,6 +157,9 @@ impl Informer {
     /// Drops objects that a complete list did not show, and queues them: they may be gone.
     fn forget_all_but(&self, kind: Kind, shown: &BTreeSet<Key>) {
         let lost: Vec<Key> = self.objects.cache.keys(kind).into_iter().filter(|key| !shown.contains(key)).collect();
+        for key in &lost {
+            self.tell(|| Sighting::Gone { key: key.clone(), uid: self.objects.cache.uid(key).unwrap_or_default() });
+        }
         self.objects.cache.forget(&lost);
         for key in lost {
             self.queue(key, None);
@@ -203,13 +223,31 @@ mod tests {
         Pods::keep(serde_json::from_value(json!({"metadata": metadata})).expect("is a Pod")).expect("is kept").1
     }
 
+    fn informer(sightings: Option<mpsc::UnboundedSender<Sighting>>) -> Informer {
+        let objects = Arc::new(Objects::new(Api::new().client()));
+        Informer { objects, queues: Arc::default(), report: Arc::default(), sightings }
+    }
+
+    #[tokio::test]
+    async fn a_pod_that_a_list_replaces_or_lacks_is_sighted_as_gone() {
+        let (sender, mut sightings) = mpsc::unbounded_channel();
+        let informer = informer(Some(sender));
+        for uid in ["1", "1", "2"] {
+            let pod = json!({"metadata": {"name": "pg", "uid": uid, "resourceVersion": uid, "labels": {"app": "pg"}}});
+            informer.seen::<Pods>(&serde_json::from_value(pod).expect("is a Pod"));
+        }
+        informer.forget_all_but(Kind::Pod, &BTreeSet::new());
+        let told = std::iter::from_fn(|| sightings.try_recv().ok()).map(|sighting| match sighting {
+            Sighting::Version { live, labels } => format!("{} {}", live.uid, labels["app"]),
+            Sighting::Gone { uid, .. } => format!("{uid} gone"),
+            Sighting::Listed(kind) => kind.name().to_owned(),
+        });
+        assert_eq!(told.collect::<Vec<_>>(), ["1 pg", "1 gone", "2 pg", "2 gone"]);
+    }
+
     #[tokio::test]
     async fn the_deletion_of_the_object_that_shows_a_static_pod_proves_nothing() {
-        let informer = Informer {
-            objects: Arc::new(Objects::new(Api::new().client())),
-            queues: Arc::default(),
-            report: Arc::default(),
-        };
+        let informer = informer(None);
         let key = Key::pod(&"db".into(), &"pg-node1".into());
         let delete = |live: Live| {
             informer.objects.cache.apply(key.clone(), Arc::new(live.clone()));

@@ -13,6 +13,7 @@
 //! | `work_queues` | names the queues: keys to reconcile, keys to mirror, and Reservations to write |
 //! | `objects` | offers the cache and the API server itself side by side |
 //! | `expiries` | spaces out lists that follow each other because watches expire |
+//! | `sighting` | tells the Egress gateway what an informer has seen |
 //! | `informer` | follows one kind |
 
 mod cache;
@@ -22,6 +23,7 @@ mod lane_queues;
 mod live;
 mod objects;
 mod queue;
+mod sighting;
 mod watched;
 mod work_queues;
 
@@ -30,5 +32,6 @@ pub use informer::Informer;
 pub use lane_queues::LaneQueues;
 pub use live::{Live, is_newer};
 pub use objects::Objects;
+pub use sighting::Sighting;
 pub use watched::{Egresses, ExternalIpPools, IpPools, Namespaces, Nodes, Pods, StatefulSets, Watchable, Watched};
 pub use work_queues::WorkQueues;

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use holdfast_statemachine::Name;
+use holdfast_statemachine::command::Labels;
 use kube::api::ObjectMeta;
 use kube::core::{ClusterResourceScope, NamespaceResourceScope};
 use kube::{Api, Client, Resource};
@@ -40,6 +41,8 @@ pub struct Watched<T> {
     meta: ObjectMeta,
     /// What is kept of it.
     pub live: Arc<Live>,
+    /// Its labels, of which `live` may have none.
+    pub labels: Labels,
     kind: std::marker::PhantomData<T>,
 }
 
@@ -67,7 +70,7 @@ impl<'de, T: Watchable> Deserialize<'de> for Watched<T> {
             resource_version: text(&live.resource_version),
             ..ObjectMeta::default()
         };
-        Ok(Watched { meta, live: Arc::new(live), kind: std::marker::PhantomData })
+        Ok(Watched { meta, live: Arc::new(live), labels: metadata.labels, kind: std::marker::PhantomData })
     }
 }
 
@@ -168,7 +171,7 @@ pub fn shows_static_pod(live: &Live) -> bool {
     static_pod::hash(&live.uid).is_some()
 }
 
-/// Drops the labels and annotations that nothing reads.
+/// Drops the labels and annotations that nothing reads from the cache.
 fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
     if kind != Kind::Node && kind != Kind::Namespace {
         metadata.labels.clear();

@@ -6,6 +6,7 @@ use super::lane_queues::LaneQueues;
 use super::queue::Queue;
 use crate::key::Key;
 use crate::objects::Kind;
+use crate::trace::WaitingTraces;
 
 /// A Reservation is written this long after the first change, so that what Pods and Egresses wait for is written before
 /// it, and so that many changes in a row lead to one write.
@@ -20,6 +21,8 @@ pub struct WorkQueues {
     pub reconcile: LaneQueues,
     /// Objects that may not show what the ledger says. Only [`WorkQueues::MIRRORED`] kinds are in it.
     pub mirror: LaneQueues,
+    /// The traces of the requests for which those are queued.
+    pub(crate) traces: WaitingTraces,
     /// StatefulSets whose Reservation may not show what the ledger says.
     pub reservations: Queue,
 }

@@ -1,12 +1,12 @@
-//! The frames that announce an address.
+//! The frames that announce an address, and those that ask for one.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
-use etherparse::{ArpHardwareId, ArpOperation, ArpPacket, EtherType, PacketBuilder, icmpv6};
+use etherparse::{ArpHardwareId, ArpOperation, ArpPacket, ArpPacketSlice, EtherType, PacketBuilder, icmpv6};
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-const ALL_NODES_MAC: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
+const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
 /// The flags of an advertisement that replaces what a neighbour remembers.
 const OVERRIDE: [u8; 4] = [0x20, 0, 0, 0];
 /// The type and length of the option that has the target's MAC address.
@@ -14,18 +14,56 @@ const TARGET_MAC: [u8; 2] = [2, 1];
 
 /// An ARP announcement (RFC 5227, 2.3), or an unsolicited neighbour advertisement (RFC 4861, 7.2.6).
 pub fn announcement(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
-    let mut frame = Vec::new();
-    let written = match address {
-        IpAddr::V4(address) => {
-            let (ip, request) = (&address.octets(), ArpOperation::REQUEST);
-            let arp = ArpPacket::new(ArpHardwareId::ETHERNET, EtherType::IPV4, request, &mac, ip, &[0; 6], ip);
-            PacketBuilder::ethernet2(mac, [0xff; 6]).arp(arp.map_err(io::Error::other)?).write(&mut frame)
+    match address {
+        IpAddr::V4(address) => arp_request(mac, address.octets(), address.octets()),
+        IpAddr::V6(address) => {
+            let body = [&address.octets()[..], &TARGET_MAC, &mac].concat();
+            multicast(mac, (address, ALL_NODES), (icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, OVERRIDE), &body)
         }
-        IpAddr::V6(address) => PacketBuilder::ethernet2(mac, ALL_NODES_MAC)
-            .ipv6(address.octets(), ALL_NODES.octets(), 255)
-            .icmpv6_raw(icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, 0, OVERRIDE)
-            .write(&mut frame, &[&address.octets()[..], &TARGET_MAC, &mac].concat()),
-    };
-    written.map_err(io::Error::other)?;
+    }
+}
+
+/// An ARP probe (RFC 5227, 2.1.1), or a solicitation that detects duplicates (RFC 4862, 5.4.2). Neither claims anything.
+pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
+    match address {
+        IpAddr::V4(address) => arp_request(mac, [0; 4], address.octets()),
+        IpAddr::V6(address) => {
+            let ends = (Ipv6Addr::UNSPECIFIED, SOLICITED_NODES | Ipv6Addr::from_bits(address.to_bits() & 0xff_ffff));
+            multicast(mac, ends, (icmpv6::TYPE_NEIGHBOR_SOLICITATION, [0; 4]), &address.octets())
+        }
+    }
+}
+
+/// The addresses of an ARP packet's sender.
+pub fn arp_sender(packet: &[u8]) -> Option<(IpAddr, [u8; 6])> {
+    let arp = ArpPacketSlice::from_slice(packet).ok()?;
+    Some((<[u8; 4]>::try_from(arp.sender_protocol_addr()).ok()?.into(), arp.sender_hw_addr().try_into().ok()?))
+}
+
+/// The addresses that an ICMP message of IPv6 advertises, if it does.
+pub fn advertiser(message: &[u8]) -> Option<(IpAddr, [u8; 6])> {
+    let ([icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, ..], body) = message.split_first_chunk::<8>()? else { return None };
+    let (target, options) = body.split_first_chunk::<16>()?;
+    Some(((*target).into(), options.chunks(8).find_map(|it| it.strip_prefix(&TARGET_MAC)?.try_into().ok())?))
+}
+
+fn arp_request(mac: [u8; 6], sender: [u8; 4], target: [u8; 4]) -> io::Result<Vec<u8>> {
+    let (mut frame, request) = (Vec::new(), ArpOperation::REQUEST);
+    let arp = ArpPacket::new(ArpHardwareId::ETHERNET, EtherType::IPV4, request, &mac, &sender, &[0; 6], &target);
+    let builder = PacketBuilder::ethernet2(mac, [0xff; 6]).arp(arp.map_err(io::Error::other)?);
+    builder.write(&mut frame).map_err(io::Error::other)?;
+    Ok(frame)
+}
+
+fn multicast(
+    mac: [u8; 6],
+    (from, to): (Ipv6Addr, Ipv6Addr),
+    (kind, flags): (u8, [u8; 4]),
+    body: &[u8],
+) -> io::Result<Vec<u8>> {
+    let (mut frame, mut group) = (Vec::new(), [0x33; 6]);
+    group[2..].copy_from_slice(&to.octets()[12..]);
+    let builder = PacketBuilder::ethernet2(mac, group).ipv6(from.octets(), to.octets(), 255).icmpv6_raw(kind, 0, flags);
+    builder.write(&mut frame, body).map_err(io::Error::other)?;
     Ok(frame)
 }

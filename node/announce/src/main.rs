@@ -3,20 +3,15 @@
 //! A Pod that moves keeps its addresses and gets a new MAC address. Until they hear of that, its neighbours send to the
 //! old one. An IPAM plugin cannot tell them, because it runs before the interface has its addresses.
 
-mod frame;
-
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::AsRawFd;
 use std::process::ExitCode;
 
+use holdfast_announce::{Frame, Lan, frame};
 use holdfast_cni::{Call, Code, Command, Error, variable};
 use ipnet::IpNet;
-use nix::ifaddrs::getifaddrs;
-use nix::libc::ARPHRD_ETHER;
 use nix::sched::{CloneFlags, setns};
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, sendto, socket};
 use serde_json::Value;
 
 fn main() -> ExitCode {
@@ -33,13 +28,5 @@ fn add(call: &Call) -> Result<Value, Error> {
 
 fn announce(netns: &str, interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
     setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
-    let mut named = getifaddrs()?.filter(|it| it.interface_name == interface);
-    let link = named.find_map(|it| it.address?.as_link_addr().copied()).filter(|link| link.hatype() == ARPHRD_ETHER);
-    // Only Ethernet has neighbours that remember a MAC address.
-    let Some((link, mac)) = link.and_then(|link| Some((link, link.addr()?))) else { return Ok(()) };
-    let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
-    for address in addresses {
-        sendto(socket.as_raw_fd(), &frame::announcement(mac, *address)?, &link, MsgFlags::empty())?;
-    }
-    Ok(())
+    Lan::open()?.send(addresses.iter().map(|address| (interface, frame::announcement as Frame, *address)))
 }

@@ -11,7 +11,7 @@ use crate::error::Error;
 pub(crate) enum Marker {
     /// Its ledger differs from the group's.
     Diverged,
-    /// It was removed from its group.
+    /// It was removed from its group, or a restored group has superseded that.
     Removed,
 }
 

@@ -63,6 +63,11 @@ impl Watermark {
         self.lock().get(&node)?.1
     }
 
+    /// Whether any commands are refused now.
+    pub(crate) fn refuses(&self) -> bool {
+        self.admits(&self.voters()).0 != Admits::All
+    }
+
     /// Refuses commands that too few voters have room for.
     pub(crate) fn admit(&self, commands: &[Command]) -> Result<(), ProposeError> {
         let voters = self.voters();
@@ -126,6 +131,7 @@ fn frees_or_describes(action: &Action) -> bool {
             | Action::PutAgent(_)
             | Action::DeleteAgent(_)
             | Action::Detach(_)
+            | Action::PutSessions(_)
     )
 }
 
@@ -134,6 +140,7 @@ mod tests {
     use holdfast_statemachine::Name;
     use holdfast_statemachine::attachment::{Attach, AttachmentId, DeleteAgent, Detach, PutAgent};
     use holdfast_statemachine::row::PodRef;
+    use holdfast_statemachine::session::PutSessions;
 
     use super::*;
 
@@ -183,6 +190,7 @@ mod tests {
             Action::PutAgent(PutAgent { node: text(), machine: text(), boot: text() }),
             Action::DeleteAgent(DeleteAgent { node: text(), boot: text() }),
             Action::Detach(Detach { id: AttachmentId::default(), boot: text() }),
+            Action::PutSessions(PutSessions::default()),
         ] {
             assert!(frees_or_describes(&action), "{action:?}");
         }

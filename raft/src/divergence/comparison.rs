@@ -1,24 +1,35 @@
-//! The leader compares the voters' digests, and a replica that differs from the majority stops.
+//! The leader compares the members' ledgers, and a replica that differs from the majority stops.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use holdfast_api::raft::v1 as pb;
+use holdfast_statemachine::Store;
 use holdfast_statemachine::store::KindDigests;
 
 use super::checkpoints::Checkpoints;
+use super::marks::KEPT;
+use super::rows::{RowSurvey, before};
 use crate::data_dir::Marker;
+use crate::deadline::millis_until;
 use crate::error::Error;
 use crate::lifecycle::Lifecycle;
 use crate::members::Members;
 use crate::peer::{Peers, wire};
 use crate::types::NodeId;
 
-/// Compares ledgers: the voters' as leader, and this replica's own with the digest that a leader sends.
+/// How long a replica with another digest may go on, so that the rows that differ can be named.
+const NAMING: Duration = Duration::from_secs(10);
+
+/// Compares ledgers: the members' as leader, and this replica's own with the digest that a leader sends.
 pub(crate) struct Comparison {
     pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) rows: RowSurvey,
+    /// The members that are known to differ, and how their rows do if that is known.
+    pub(crate) diverged: Mutex<BTreeMap<NodeId, Option<String>>>,
     pub(crate) members: Members,
     pub(crate) peers: Peers,
     pub(crate) lifecycle: Lifecycle,
@@ -34,32 +45,112 @@ impl Comparison {
     /// Compares the digests of all voters, and tells each one that differs from the majority. A voter that did not
     /// answer has no digests.
     pub(crate) async fn compare(&self, voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) {
+        self.rows.marks.expire();
+        // A leader that differs stops only now, so that whoever asked for the comparison could be answered.
+        if let Some(what) = self.difference(self.node) {
+            return self.stop(what);
+        }
         let Some((index, digest, differing)) = differing(voters) else { return };
         // The newest digest is kept only until the next entry. Later rounds compare others.
         let Some((own, kinds)) = self.checkpoints.at(index) else { return };
         // This replica knows the parts of the majority's digest if it belongs to the majority itself.
         let kinds = if own == digest { kinds } else { KindDigests::default() };
+        if differing.iter().any(|node| !self.has_diverged(*node)) {
+            self.compare_rows_within(NAMING).await;
+        }
         for node in differing {
-            if node == self.node {
+            self.announce(node).await;
+            let rows = self.lock().entry(node).or_default().clone();
+            if node != self.node {
+                let (digest, kinds) = (wire::digest(digest), wire::kind_digests(&kinds));
+                let rows = rows.unwrap_or_default();
+                self.tell(node, pb::DiffersRequest { route: None, index, digest, kinds, rows, other: None }).await;
+            } else if let Some(what) = rows {
+                self.stop(what);
+            } else {
                 self.check_own(index, digest, &kinds);
-                continue;
             }
-            let Some(member) = self.members.get(node) else { continue };
-            tracing::error!(member = member.name, index, "a replica's ledger differs from that of the majority");
-            let Ok(mut client) = self.peers.messages(&member.address) else { continue };
-            let request = pb::DiffersRequest {
-                route: Some(self.peers.route(node)),
-                index,
-                digest: wire::digest(digest),
-                kinds: wire::kind_digests(&kinds),
-            };
-            // A replica that does not answer is told again in the next round.
-            drop(tokio::time::timeout(self.timeout, client.differs(request)).await);
         }
     }
 
-    /// Compares this replica's ledger with the majority's digest at an entry. If they differ, this replica stops and
-    /// does not start again. `kinds` are the parts of the majority's digest, or empty if they are not known.
+    /// Compares the rows of all members as leader, and tells each one that differs from the majority. A member that
+    /// was stopped for that before is reported as it was then.
+    pub(crate) async fn compare_rows(&self, deadline: Instant) -> Result<pb::CompareResponse, String> {
+        let mut compared = self.rows.compare(deadline).await?;
+        for member in &mut compared.members {
+            if member.unknown.is_some() {
+                member.difference = self.difference(member.node);
+            } else if let Some(rows) = member.difference.clone() {
+                tracing::error!(member = member.name, how = rows, "a replica's rows differ");
+                if !compared.has_majority {
+                    continue;
+                }
+                self.announce(member.node).await;
+                self.lock().insert(member.node, Some(rows.clone()));
+                if member.node != self.node {
+                    let request = pb::DiffersRequest { index: compared.index, rows, ..pb::DiffersRequest::default() };
+                    self.tell(member.node, request).await;
+                }
+            }
+        }
+        Ok(compared)
+    }
+
+    /// Has the leader compare the rows, whichever replica it is.
+    pub(crate) async fn ask_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, String> {
+        let Some((node, leader)) = self.members.other_leader() else { return self.compare_rows(deadline).await };
+        let mut client = self.peers.messages(&leader.address).map_err(|status| status.message().to_owned())?;
+        let request = pb::CompareRequest { route: Some(self.peers.route(node)), timeout_ms: millis_until(deadline) };
+        let answer = async { client.compare(request).await.map_err(|status| status.message().to_owned()) };
+        Ok(before(deadline, answer).await?.into_inner())
+    }
+
+    /// Checks the invariants of this replica's ledger from time to time, and compares all rows if it leads.
+    pub(crate) async fn run(self: Arc<Self>, store: Arc<Store>, every: Duration) {
+        loop {
+            tokio::time::sleep(every.mul_f64(rand::random_range(0.75..1.25))).await;
+            if self.rows.leadership.term().is_some() {
+                self.compare_rows_within(KEPT).await;
+            }
+            let store = store.clone();
+            // This stops no replica, because a mistake in the rules would stop them all.
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.check()).await {
+                tracing::error!(%error, "the ledger fails its check: run `holdfast check`");
+            }
+        }
+    }
+
+    /// Whether this replica has learned since its start that a member differs from the majority.
+    pub(crate) fn has_diverged(&self, node: NodeId) -> bool {
+        self.lock().contains_key(&node)
+    }
+
+    /// Tells the other members of one that is newly found to differ. That one stops and cannot report it, and it may be
+    /// this leader.
+    async fn announce(&self, differing: NodeId) {
+        if self.has_diverged(differing) {
+            return;
+        }
+        let mut told = Vec::new();
+        for (node, member, _) in self.members.all() {
+            if ![self.node, differing].contains(&node)
+                && let Ok(mut client) = self.peers.messages(&member.address)
+            {
+                let route = Some(self.peers.route(node));
+                let request = pb::DiffersRequest { route, other: Some(differing), ..pb::DiffersRequest::default() };
+                told.push(async move { client.differs(request).await });
+            }
+        }
+        drop(tokio::time::timeout(self.timeout, join_all(told)).await);
+    }
+
+    /// Notes that the leader has found another member to differ.
+    pub(crate) fn note_diverged(&self, node: NodeId) {
+        self.lock().entry(node).or_default();
+    }
+
+    /// Compares this replica's ledger with the majority's digest at an entry, and stops if they differ. `kinds` are
+    /// the parts of the majority's digest, or empty if they are not known.
     pub(crate) fn check_own(&self, index: u64, majority: u128, kinds: &KindDigests) {
         let Some((own, own_kinds)) = self.checkpoints.at(index).filter(|(own, _)| *own != majority) else { return };
         let differing = own_kinds.differing(kinds);
@@ -70,10 +161,39 @@ impl Comparison {
         };
         let what =
             format!("at entry {index} the ledger has digest {own:032x}, and the group's has {majority:032x}{rows}");
+        self.stop(what);
+    }
+
+    /// This replica differs from the majority. It stops and does not start again.
+    pub(crate) fn stop(&self, what: String) {
         if let Err(error) = Marker::Diverged.write(&self.data_dir, &what) {
             tracing::error!(%error, "the marker of a diverged replica cannot be written: it will start again");
         }
         self.lifecycle.fail(&Error::Diverged { path: self.data_dir.clone(), what, name: self.name.clone() });
+    }
+
+    async fn compare_rows_within(&self, time: Duration) {
+        if let Err(why) = self.compare_rows(Instant::now() + time).await {
+            tracing::warn!(why, "the rows of the members could not be compared");
+        }
+    }
+
+    async fn tell(&self, node: NodeId, request: pb::DiffersRequest) {
+        let Some(member) = self.members.get(node) else { return };
+        let index = request.index;
+        tracing::error!(member = member.name, index, "a replica's ledger differs from that of the majority");
+        let Ok(mut client) = self.peers.messages(&member.address) else { return };
+        let request = pb::DiffersRequest { route: Some(self.peers.route(node)), ..request };
+        // A replica that does not answer is told again by the next comparison.
+        drop(tokio::time::timeout(self.timeout, client.differs(request)).await);
+    }
+
+    fn difference(&self, node: NodeId) -> Option<String> {
+        self.lock().get(&node)?.clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<String>>> {
+        self.diverged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,13 +7,19 @@
 //! | file | what it does |
 //! |---|---|
 //! | `checkpoints` | each replica keeps the digest of its ledger at every 64th entry and at the newest |
+//! | `marks` | each replica keeps its rows as they were at the latest mark in the log |
+//! | `rows` | the leader proposes a mark, and finds the rows in which the members differ there |
 //! | `comparison` | the leader compares the voters' digests and tells a replica that differs |
 //! | `files` | each replica compares its ledger with what is on its disk |
 
 mod checkpoints;
 mod comparison;
 mod files;
+mod marks;
+mod rows;
 
 pub(crate) use checkpoints::Checkpoints;
 pub(crate) use comparison::{Comparison, refuse_diverged};
 pub(crate) use files::FileCheck;
+pub(crate) use marks::Marks;
+pub(crate) use rows::RowSurvey;

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_api::raft::v1 as pb;
 use openraft::ServerState;
+use openraft::error::RaftError;
+use openraft::raft::{VoteRequest, VoteResponse};
 
 use super::leader_contact::LeaderContact;
 use super::leadership::Leadership;
@@ -32,6 +34,8 @@ pub(crate) struct PreVote {
     pub(crate) contact: Arc<LeaderContact>,
     /// Held by the append that openraft is working on.
     pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
+    /// When this replica last voted for another. Held while openraft decides on a vote.
+    pub(crate) voted: tokio::sync::Mutex<Option<Instant>>,
     pub(crate) peers: Peers,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) timings: Timings,
@@ -96,19 +100,32 @@ impl PreVote {
     }
 
     /// Stands if a quorum of each set of voters would vote for this replica, and it has heard of no leader while it
-    /// asked. The answers may be late, and a leader that was elected meanwhile must not be deposed.
+    /// asked. The answers may be late, and a leader that was elected meanwhile must not be deposed. Nor must one
+    /// for which this replica has just voted, and whose first append is still on its way.
     async fn stands(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
         let heard = self.contact.last_followed();
         if !self.has_pre_votes(voter_sets).await {
             return false;
         }
-        // This replica must not answer a leader between the last look and the election.
+        // This replica must not answer a leader or a candidate between the last look and the election.
         let _appending = self.appending.lock().await;
-        let stands = self.contact.last_followed() == heard;
+        let voted = self.voted.lock().await;
+        let has_just_voted = voted.is_some_and(|at| at.elapsed() < self.timings.election_min / 2);
+        let stands = self.contact.last_followed() == heard && !has_just_voted;
         if stands {
             self.elect().await;
         }
         stands
+    }
+
+    /// Answers a candidate.
+    pub(crate) async fn vote(&self, request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
+        let mut voted = self.voted.lock().await;
+        let response = self.raft.vote(request).await?;
+        if response.vote_granted {
+            *voted = Some(Instant::now());
+        }
+        Ok(response)
     }
 
     async fn elect(&self) {

@@ -2,8 +2,10 @@
 
 use std::io;
 use std::sync::mpsc;
+use std::time::Instant;
 
 use openraft::storage::LogFlushed;
+use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::oneshot;
 
 use crate::types::TypeConfig;
@@ -13,8 +15,8 @@ use crate::types::TypeConfig;
 /// openraft counts an entry for the quorum, and sends a vote, once this is told of it. That is safe because raft-log 0.4.6
 /// tells it after the sync of everything that was written before (`FlushWorker::run_inner` in chunked-wal 0.2.3).
 pub enum Flushed {
-    /// openraft, about entries.
-    Entries(LogFlushed<TypeConfig>),
+    /// openraft, about entries. The histogram gets the time since their append began.
+    Entries(LogFlushed<TypeConfig>, Instant, Histogram),
     /// A task.
     Task(oneshot::Sender<io::Result<()>>),
     /// A thread that may block.
@@ -24,7 +26,10 @@ pub enum Flushed {
 impl raft_log::Callback for Flushed {
     fn send(self, result: io::Result<()>) {
         match self {
-            Flushed::Entries(callback) => callback.log_io_completed(result),
+            Flushed::Entries(callback, began, seconds) => {
+                seconds.observe(began.elapsed().as_secs_f64());
+                callback.log_io_completed(result);
+            }
             // The receiver is gone if the replica is stopping.
             Flushed::Task(waiter) => drop(waiter.send(result)),
             Flushed::Thread(waiter) => drop(waiter.send(result)),

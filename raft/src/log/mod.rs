@@ -9,11 +9,14 @@
 //! | `record` | how votes and entries are encoded |
 //! | `check` | tells a write that a crash cut short from damage, before raft-log opens the files |
 //! | `store` | the log as openraft uses it |
+//! | `segment` | entries as an archive keeps them |
 
 mod check;
 mod flushed;
 mod record;
+mod segment;
 mod store;
 
 pub(crate) use record::{RecordKind, RecordPayload};
+pub use segment::Segment;
 pub use store::LogStore;

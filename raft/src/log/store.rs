@@ -8,7 +8,7 @@ use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_statemachine::rules;
 use openraft::storage::{LogFlushed, RaftLogStorage};
@@ -23,6 +23,7 @@ use super::record::{LogTypes, RecordId, RecordPayload, RecordVote};
 use crate::config::{APPEND_BYTES, LogWrites};
 use crate::data_dir::replace_file;
 use crate::error::Error;
+use crate::telemetry::Telemetry;
 use crate::types::{Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
 
 /// The size of a log file. Purged entries are freed one file at a time.
@@ -42,6 +43,7 @@ pub struct LogStore {
     /// The size on disk when the log was opened, and the bytes of entries appended since.
     appended: Arc<AtomicU64>,
     writes: LogWrites,
+    telemetry: Arc<Telemetry>,
 }
 
 impl LogStore {
@@ -66,7 +68,8 @@ impl LogStore {
         })?;
         let appended = Arc::new(AtomicU64::new(log.on_disk_size()));
         let (dir, used) = (dir.to_owned(), used.to_owned());
-        let store = LogStore { log: Arc::new(RwLock::new(log)), dir, used, appended, writes: LogWrites::default() };
+        let log = Arc::new(RwLock::new(log));
+        let store = LogStore { log, dir, used, appended, writes: LogWrites::default(), telemetry: Arc::default() };
         if store.is_unused() && store.used.exists() {
             return Err(Error::LogLost { path: store.dir, name: name.to_owned() });
         }
@@ -76,6 +79,11 @@ impl LogStore {
     /// The same log, written in this way.
     pub(crate) fn with_writes(self, writes: LogWrites) -> LogStore {
         LogStore { writes, ..self }
+    }
+
+    /// The same log, which reports its appends to this.
+    pub(crate) fn with_telemetry(self, telemetry: Arc<Telemetry>) -> LogStore {
+        LogStore { telemetry, ..self }
     }
 
     /// Hands all records so far to raft-log's thread, which writes them, syncs them if `sync` is set, and tells
@@ -168,7 +176,7 @@ impl LogStore {
         };
         let (mut next, end) = (after(applied.max(purged)), after(last));
         while next < end {
-            let entries = self.entries(next, end, APPEND_BYTES).map_err(|error| Error::Store(error.to_string()))?;
+            let entries = self.batch(next, end)?;
             let Some(read) = entries.last() else { return Ok(()) };
             next = read.log_id.index + 1;
             for entry in entries {
@@ -187,6 +195,11 @@ impl LogStore {
             }
         }
         Ok(())
+    }
+
+    /// The first entries from `start` up to but not including `end`, as many as one append may have.
+    pub(crate) fn batch(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
+        self.entries(start, end, APPEND_BYTES).map_err(|error| Error::Store(error.to_string()))
     }
 
     /// The entries from `start` up to but not including `end`, as many as fit into `bytes`, and at least one.
@@ -279,11 +292,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut bytes = 0;
+        let (mut bytes, began) = (0, Instant::now());
         let mut log = self.write();
         for entry in entries {
-            if let EntryPayload::Normal(Proposal { logged: Some(logged), .. }) = &entry.payload {
-                logged.store(true, Ordering::Release);
+            if let EntryPayload::Normal(Proposal { logged, traces, .. }) = &entry.payload {
+                if let Some(logged) = logged {
+                    logged.store(true, Ordering::Release);
+                }
+                self.telemetry.traced.appended(entry.log_id.index, traces);
             }
             let payload = RecordPayload::encode_entry(entry.payload);
             let payload = payload.map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
@@ -291,7 +307,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             log.append([(RecordId(entry.log_id), payload)])
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
         }
-        self.flush(&mut log, true, Some(Flushed::Entries(callback)))
+        self.flush(&mut log, true, Some(Flushed::Entries(callback, began, self.telemetry.metrics.log_sync.clone())))
             .map_err(|error| StorageIOError::write_logs(&error))?;
         self.appended.fetch_add(bytes, Ordering::Relaxed);
         Ok(())

@@ -8,12 +8,14 @@
 //! | `router` | has the leader make a change, whichever replica was asked |
 //! | `outside` | the same for a replica that belongs to no group yet |
 //! | `removal` | notices that this replica was removed |
+//! | `succession` | notices that a restored group has superseded its group |
 
 mod change;
 mod changer;
 mod outside;
 mod removal;
 mod router;
+mod succession;
 mod transfer;
 
 pub use change::MemberChange;
@@ -21,4 +23,5 @@ pub(crate) use changer::{Made, MemberChanger};
 pub(crate) use outside::ask_group;
 pub(crate) use removal::{Removal, refuse_removed};
 pub(crate) use router::ChangeRouter;
+pub(crate) use succession::Succession;
 pub(crate) use transfer::LeadershipTransfer;

@@ -17,6 +17,7 @@ use openraft::error::{
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{AnyError, EntryPayload, Snapshot};
+use prometheus_client::metrics::histogram::Histogram;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -28,6 +29,7 @@ use crate::applied::Applied;
 use crate::deadline::millis;
 use crate::leader_lease::LeaderLease;
 use crate::snapshot::{Transfers, set_aside_if_broken};
+use crate::telemetry::Telemetry;
 use crate::types::{Entry, LogId, Member, NodeId, Raft, SnapshotFile, TypeConfig, Vote};
 
 /// How long openraft waits before it sends again to a peer that was unreachable.
@@ -58,6 +60,7 @@ pub(crate) struct Network {
     pub(crate) started: Instant,
     /// openraft, which is asked whether it still leads. The pointer is weak because openraft owns this network.
     pub(crate) raft: Weak<OnceLock<Raft>>,
+    pub(crate) telemetry: Arc<Telemetry>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -65,7 +68,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: NodeId, member: &Member) -> PeerNetwork {
         let answers = Arc::new(AtomicBool::new(true));
-        let peer = Peer { network: self.clone(), address: member.address.clone(), target, answers };
+        let round_trip = self.telemetry.metrics.round_trip(&member.name);
+        let peer = Peer { network: self.clone(), address: member.address.clone(), target, answers, round_trip };
         PeerNetwork { peer, on_its_way: None }
     }
 }
@@ -85,6 +89,7 @@ struct Peer {
     target: NodeId,
     /// Whether it answered the last append.
     answers: Arc<AtomicBool>,
+    round_trip: Histogram,
 }
 
 /// An append that is on its way.
@@ -205,6 +210,7 @@ impl Peer {
         let response = client.append(request).await;
         self.log_whether_it_answers(response.as_ref().err());
         let response = response.map_err(|status| self.error(&status))?.into_inner();
+        self.round_trip.observe(sent.elapsed().as_secs_f64());
         self.network.lease.set_clock(self.target, response.clock);
         let response = wire::append_response_of(response).map_err(|status| self.error(&status))?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -298,6 +304,7 @@ impl Peer {
             size,
         };
         let mut client = self.network.peers.bulk(&self.address).map_err(|status| failed(&status))?;
+        let began = Instant::now();
         let response = client.snapshot(snapshot_parts(head, file, *snapshot.snapshot.clone())).await;
         let response = match response {
             Ok(response) => response.into_inner(),
@@ -308,6 +315,7 @@ impl Peer {
                 return Err(failed(&status));
             }
         };
+        self.network.telemetry.metrics.snapshot_send.observe(began.elapsed().as_secs_f64());
         Ok(SnapshotResponse::new(wire::vote_of(response.ballot).map_err(|status| failed(&status))?))
     }
 }

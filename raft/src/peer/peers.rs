@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use holdfast_api::client::never_sent;
+use holdfast_api::client::{never_sent, with_causes};
 use holdfast_api::connection::Connect;
 #[cfg(doc)]
 use holdfast_api::connection::WINDOW_BYTES;
@@ -118,7 +118,7 @@ impl CallError {
     /// A replica answers `FailedPrecondition` to a message that is meant for another group or replica.
     pub(crate) fn of(status: &Status) -> CallError {
         let refused = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument);
-        let text = status.message().to_owned();
+        let text = with_causes(status);
         if refused || never_sent(status) { CallError::NotDone(text) } else { CallError::Unknown(text) }
     }
 

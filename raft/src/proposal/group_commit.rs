@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Limits;
 use crate::error::ProposeError;
 use crate::leader_clock::{LeaderClock, entries_behind};
+use crate::telemetry::Traces;
 use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
 
 /// The result of a proposal.
@@ -55,6 +56,7 @@ struct Caller {
     /// After this the commands are not proposed any more.
     deadline: Instant,
     claim: Arc<Claim>,
+    traces: Traces,
     reply: oneshot::Sender<Result<Proposed, ProposeError>>,
 }
 
@@ -110,7 +112,7 @@ impl GroupCommit {
         let _unanswered = Unanswered::new(&self.unanswered);
         let claim = Arc::new(Claim::default());
         let (reply, answer) = oneshot::channel();
-        let caller = Caller { commands, bytes, deadline, claim: claim.clone(), reply };
+        let caller = Caller { commands, bytes, deadline, claim: claim.clone(), traces: Traces::current(), reply };
         self.queue.send(caller).map_err(|_| ProposeError::Stopping)?;
         match tokio::time::timeout_at(deadline.into(), answer).await {
             Ok(Ok(answer)) => answer,
@@ -238,6 +240,7 @@ impl Batcher {
         };
         let logged = Arc::new(AtomicBool::new(false));
         proposal.logged = Some(logged.clone());
+        proposal.traces = Traces::of_all(callers.iter().map(|caller| &caller.traces));
         let entry = InFlight { callers, logged };
         match self.raft.client_write_ff(proposal).await {
             Ok(answer) => self.in_flight.push(Box::pin(async move { (answer.await.ok(), entry) })),

@@ -20,6 +20,7 @@ use crate::lifecycle::Lifecycle;
 use crate::members::Members;
 use crate::peer::{CallError, Peers, refusal};
 use crate::read_index::ReadIndex;
+use crate::telemetry::in_current_trace;
 use crate::types::{Member, NodeId};
 
 /// Proposes commands on any replica.
@@ -168,7 +169,7 @@ impl Proposer {
         // The leader keeps the deadline itself. Its answer needs a moment more.
         let timeout = deadline + self.timings.heartbeat / 4;
         let unknown = |why: String| ProposeError::Unknown { why };
-        let answer = match tokio::time::timeout_at(timeout.into(), client.propose(request)).await {
+        let answer = match tokio::time::timeout_at(timeout.into(), client.propose(in_current_trace(request))).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) => {
                 return Err(match CallError::of(&status) {

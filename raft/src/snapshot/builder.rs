@@ -3,6 +3,7 @@
 #![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use holdfast_statemachine::{Store, StoreError};
 use openraft::{RaftSnapshotBuilder, Snapshot};
@@ -10,6 +11,7 @@ use openraft::{RaftSnapshotBuilder, Snapshot};
 use super::directory::{SnapshotDir, meta_of};
 use crate::applied::Position;
 use crate::error::Error;
+use crate::telemetry::Telemetry;
 use crate::types::{SnapshotFile, SnapshotMeta, StorageError, TypeConfig};
 
 /// Takes a snapshot while entries go on being applied.
@@ -17,19 +19,21 @@ use crate::types::{SnapshotFile, SnapshotMeta, StorageError, TypeConfig};
 pub struct SnapshotBuilder {
     pub(crate) store: Arc<Store>,
     pub(crate) snapshots: Arc<SnapshotDir>,
+    pub(crate) telemetry: Arc<Telemetry>,
 }
 
 impl SnapshotBuilder {
     /// The snapshot holds the rows as they are when the scan begins. The store keeps the old values of rows that change
     /// meanwhile, up to a bound, and beyond that bound another scan begins.
     fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
-        let part = self.snapshots.new_part();
+        let (part, began) = (self.snapshots.new_part(), Instant::now());
         loop {
             match self.store.begin_snapshot().write_to(&part.path) {
                 Ok(info) => {
                     let meta = meta_of(&info)?;
                     let file = self.snapshots.keep(&part, &meta)?;
                     tracing::info!(snapshot = meta.snapshot_id, "took a snapshot");
+                    self.telemetry.metrics.snapshot_take.observe(began.elapsed().as_secs_f64());
                     return Ok((meta, file));
                 }
                 Err(StoreError::SnapshotOverrun { bytes, allowed }) => {
@@ -69,6 +73,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let built = built.map_err(|error| Error::Store(error.to_string())).flatten();
         let (meta, file) = built.unwrap_or_else(|error| {
             tracing::error!(%error, "a snapshot could not be taken; the one before it is kept");
+            self.telemetry.metrics.snapshots_failed.inc();
             self.newest_installed()
         });
         Ok(Snapshot { meta, snapshot: Box::new(file) })

@@ -170,6 +170,7 @@ impl Cluster {
             snapshot: Duration::from_mins(1),
             housekeeping: ms(20),
             file_check: Duration::from_hours(1),
+            row_check: Duration::from_hours(1),
         };
         (self.tune)(&mut config);
         config

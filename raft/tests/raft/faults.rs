@@ -211,13 +211,10 @@ async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
     }
 }
 
-/// The group finds a replica whose ledger differs from the others'. That replica stops and does not start again, and
-/// the others go on.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_differs_from_the_others_no_longer_takes_part() {
+/// Restarts a follower with a row that the others lack.
+async fn follower_that_differs(cluster: &mut Cluster) -> (String, Node) {
     use holdfast_statemachine::store::Options;
     use holdfast_statemachine::{Entry, Store};
-    let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     propose(cluster.node(&leader), 0, 5).await;
     cluster.agree().await;
@@ -232,6 +229,24 @@ async fn a_replica_that_differs_from_the_others_no_longer_takes_part() {
         opened.store.flush().expect("the write succeeds");
     }
     let node = cluster.start(&follower).await.clone();
+    (follower, node)
+}
+
+/// Nobody proposes anything, so only the leader's own marks give the replicas an entry at which to compare.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_compares_the_rows_regularly() {
+    let mut cluster = Cluster::formed_tuned(3, |config| config.timings.row_check = config.timings.election_max).await;
+    let (_, node) = follower_that_differs(&mut cluster).await;
+    let ended = tokio::time::timeout_at(soon().into(), node.fatal()).await.expect("the group finds it");
+    assert!(ended.to_string().contains("first Node(\"nobody-asked-for-this\")"), "{ended}");
+}
+
+/// The group finds a replica whose ledger differs from the others'. That replica stops and does not start again, and
+/// the others go on.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_differs_from_the_others_no_longer_takes_part() {
+    let mut cluster = Cluster::formed(3).await;
+    let (follower, node) = follower_that_differs(&mut cluster).await;
     let leader = cluster.leader().await;
     propose(cluster.node(&leader), 5, 130).await;
     let ended = tokio::time::timeout_at(soon().into(), node.fatal()).await.expect("the group finds it");
@@ -240,6 +255,8 @@ async fn a_replica_that_differs_from_the_others_no_longer_takes_part() {
     assert!(ended.to_string().contains("rows of these kinds differ: Clock, Node"), "{ended}");
     drop(node);
     cluster.kill(&follower);
+    let diverged = cluster.node(&leader).members().await.into_iter().filter(|member| member.diverged);
+    assert_eq!(diverged.map(|member| member.id.name).collect::<Vec<_>>(), [follower.as_str()]);
     let Err(again) = Replica::start(cluster.config(&follower)).await else { panic!("a diverged replica starts") };
     assert!(again.to_string().contains("member replace"), "{again}");
     propose(cluster.node(&leader), 135, 5).await;

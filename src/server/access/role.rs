@@ -43,8 +43,10 @@ pub enum Needs {
 const CALLS: &[(&str, Needs, &[&str])] = &[
     // `LedgerService` checks that a Node asks only about itself.
     ("holdfast.v1.Ledger", Needs::Role(Role::Node), &["ListEgresses", "ListAttachments", "Watch"]),
-    // The service itself refuses viewers and operators, and a Node that acts for another one.
+    // These two services themselves refuse viewers and operators, and a Node that acts for another one.
     ("holdfast.v1.Agent", Needs::Role(Role::Node), &["Heartbeat", "Attach", "Detach", "Leave"]),
+    ("holdfast.v1.Gateway", Needs::Role(Role::Node), &["Session"]),
+    ("holdfast.v1.Gateway", Needs::Role(Role::Viewer), &["Describe"]),
     (
         "holdfast.v1.Ledger",
         Needs::Role(Role::Viewer),
@@ -62,7 +64,7 @@ const CALLS: &[(&str, Needs, &[&str])] = &[
     ),
     // Settings need `Admin`, which `LedgerService::propose` checks, because all commands come by this call.
     ("holdfast.v1.Ledger", Needs::Role(Role::Operator), &["Propose"]),
-    ("holdfast.v1.Cluster", Needs::Role(Role::Viewer), &["Status", "MemberList", "Check"]),
+    ("holdfast.v1.Cluster", Needs::Role(Role::Viewer), &["Status", "MemberList", "Check", "Compare"]),
     (
         "holdfast.v1.Cluster",
         Needs::Role(Role::Admin),
@@ -85,6 +87,8 @@ const CALLS: &[(&str, Needs, &[&str])] = &[
             "Elect",
             "Space",
             "Differs",
+            "Compare",
+            "Rows",
             "ChangeMembers",
         ],
     ),

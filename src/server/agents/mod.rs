@@ -91,6 +91,26 @@ fn is_passing(rejection: &Rejection) -> bool {
     }
 }
 
+/// The agent that a caller says it is, if it may speak for that Node.
+pub fn identify(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<PutAgent, Status> {
+    // Viewers and operators rank above Nodes, and must not write in a Node's name for that.
+    if caller.role != Role::Node {
+        caller.must_be(Role::Admin, "speaking for a Node")?;
+    }
+    let agent = messages::agent(agent).map_err(invalid)?;
+    caller.may_ask_about(Some(&agent.node))?;
+    Ok(agent)
+}
+
+/// Refuses the token of a Node that was made anew since. Only a leader's ledger is recent enough to tell.
+pub fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Status> {
+    let uid = node.read(|ledger| ledger.tables().nodes().get(name).map(|row| row.uid.clone()));
+    if caller.node_uid.as_deref().zip(uid).is_some_and(|(of_token, uid)| *of_token != *uid) {
+        return Err(refused(&format!("the token is of a former Node named {name}: delete this agent's Pod")));
+    }
+    Ok(())
+}
+
 impl AgentService {
     pub fn new(node: Node, kubernetes: Option<Kubernetes>) -> AgentService {
         AgentService { node, kubernetes, heard: Heard::default() }
@@ -98,23 +118,14 @@ impl AgentService {
 
     fn admit<T>(&self, request: &Request<T>, agent: Option<&v1::AgentId>) -> Result<Call, Status> {
         let caller = Caller::of(request.extensions());
-        // Viewers and operators rank above Nodes, and must not write in a Node's name for that.
-        if caller.role != Role::Node {
-            caller.must_be(Role::Admin, "speaking for a Node")?;
-        }
-        let agent = messages::agent(agent).map_err(invalid)?;
-        caller.may_ask_about(Some(&agent.node))?;
+        let agent = identify(&caller, agent)?;
         let pods = match &self.kubernetes {
             Some(Kubernetes { mode: Mode::Standalone, pods, .. }) => pods.clone(),
             Some(_) => return Err(refused("the group runs in mode antrea, where Antrea gives Pods their addresses")),
             None => return Err(refused("the group follows no Kubernetes API, so it knows no Pods")),
         };
         let term = self.node.leads_now().ok_or_else(|| unavailable("this replica does not lead", None))?;
-        let uid = self.node.read(|ledger| ledger.tables().nodes().get(&agent.node).map(|row| row.uid.clone()));
-        if caller.node_uid.as_deref().zip(uid).is_some_and(|(of_token, uid)| *of_token != *uid) {
-            let why = format!("the token is of a former Node named {}: delete this agent's Pod", agent.node);
-            return Err(refused(&why));
-        }
+        check_node_uid(&self.node, &caller, &agent.node)?;
         Ok(Call { caller, agent, term, deadline: deadline(request.metadata()), pods })
     }
 

@@ -34,6 +34,9 @@ async fn group() -> Vec<Member> {
         let mut config = NodeConfig::new(name, directory.path(), address.clone());
         config.initial_members.clone_from(&initial);
         config.disk_watermark = 0;
+        // A leader must keep its lease on a machine that runs many tests at once.
+        config.timings.election_min = Duration::from_millis(1_500);
+        config.timings.election_max = Duration::from_millis(2_500);
         let node = Node::start(config).await.expect("an empty replica starts");
         let (stop, stopped) = oneshot::channel::<()>();
         let served = node.clone();

@@ -150,6 +150,7 @@ impl Replica for Single {
             log_bytes: 0,
             clock_skew_ms: Some(-61_000),
             free_bytes: 1,
+            disks_full: false,
             staleness: None,
             members: Vec::new(),
         }
@@ -161,6 +162,10 @@ impl Replica for Single {
 
     async fn snapshot(&self, _: Instant) -> Result<u64, MemberError> {
         Ok(self.applied())
+    }
+
+    async fn compare(&self, _: Instant) -> Result<holdfast_api::v1::CompareResponse, ReadError> {
+        Err(ReadError::NotReady { why: "it has no group".to_owned() })
     }
 
     fn snapshot_file(&self) -> Option<PathBuf> {

@@ -16,8 +16,10 @@ use crate::mode::Mode;
 use crate::object::{PoolId, Source, StatefulSetId};
 use crate::outcome::{Note, Outcome, Rejection};
 use crate::row::{AdoptionRow, OrdinalRow, ReservationRow};
+use crate::session::Liveness;
 use crate::settings::{Policy, Settings};
 use crate::stamp::Stamp;
+use crate::waiting::Waiting;
 use crate::{Family, Name};
 
 /// An address that belongs to an ordinal, as the API says.
@@ -71,7 +73,7 @@ impl Ledger {
             {
                 return Err(Rejection::NotAdopted);
             }
-            Action::Adopt(Adopt::Held(_)) if !self.adopting() => return Err(Rejection::NotAdopting),
+            Action::Adopt(Adopt::Held(_) | Adopt::Revoke(_)) if !self.adopting() => return Err(Rejection::NotAdopting),
             Action::Adopt(Adopt::End) if self.tables().adoption().is_none() => return Err(Rejection::NotAdopting),
             _ => {}
         }
@@ -95,6 +97,7 @@ impl Ledger {
             Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
                 ("holdfast-ipam", "Antrea's agents give Pods their addresses")
             }
+            Action::PutSessions(_) => ("the Egress gateway", "Antrea's agents carry Egress addresses"),
             _ => return Ok(()),
         };
         Err(Rejection::Mode { mode: Mode::Antrea, what: what.into(), why: why.into() })
@@ -106,6 +109,7 @@ impl Ledger {
             Adopt::Begin { mode } => self.begin_adoption(*mode),
             Adopt::Held(items) => self.adopt_items(source, items),
             Adopt::End => Ok(self.end_adoption()),
+            Adopt::Revoke(used) => self.revoke(used),
         }
     }
 
@@ -120,12 +124,17 @@ impl Ledger {
             let why = "the addresses that their ranges give are others in this mode";
             return Err(Rejection::Mode { mode, what: "a ledger that has pools".into(), why: why.into() });
         }
+        if mode == Mode::Antrea {
+            // No command could do this later: R22.7.
+            self.set_liveness(Liveness::Kubelet);
+        }
         let stamp = self.emit(Event::AdoptionBegun { mode });
         self.put(
             (),
             AdoptionRow {
                 mode,
                 complete: false,
+                restored: false,
                 conflicts: Vec::new(),
                 conflicts_total: 0,
                 others: BTreeSet::new(),
@@ -182,6 +191,41 @@ impl Ledger {
             }
         }
         Ok(outcome)
+    }
+
+    /// R16.38 to R16.40
+    fn revoke(&mut self, used: &[(IpAddr, Holder)]) -> Result<Outcome, Rejection> {
+        if used.len() > Adopt::ITEMS_MAX {
+            return Err(malformed("revoke", &used.len().to_string(), &format!("at most {} items", Adopt::ITEMS_MAX)));
+        }
+        let mut outcome = Outcome::default();
+        for (address, claimed_by) in used.iter().cloned() {
+            let grant = self.tables().grants().get(&address).filter(|grant| self.is_live(&grant.pool, address));
+            if let Some(grant) = grant.cloned() {
+                self.take_away(address, &grant.holder);
+                let why = ConflictReason::Revoked { from: grant.holder };
+                self.note_conflict(Some(Conflict { address, pool: grant.pool, claimed_by, why }), &mut outcome);
+            }
+            if !self.may_be_in_use(address) {
+                self.forget_cooling(address);
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// R16.39
+    fn take_away(&mut self, address: IpAddr, from: &Holder) {
+        match from {
+            Holder::Egress { name } => self.remove_egress(name),
+            Holder::Ordinal { id, .. } => {
+                self.release(address);
+                if self.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()) {
+                    self.set_waiting(id, vec![Waiting::NotAdopted]);
+                }
+                self.end_if_empty(id);
+            }
+            Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => self.release(address),
+        }
     }
 
     /// Notes a conflict, and records it unless it is recorded already: R16.12, R16.13.

@@ -242,6 +242,7 @@ impl Ledger {
             Err(bad) => return differs(bad.to_string()),
         };
         let (ours, theirs) = (self.derived(), again.derived());
+        let has_same_life = |node: &Name| ours.scheduler.life(node) == self.tables().life(node);
         let differences = [
             ("what is free", ours.spaces == theirs.spaces),
             ("who holds what", ours.holders == theirs.holders),
@@ -252,6 +253,7 @@ impl Ledger {
             ("which work is left", ours.pending == theirs.pending && ours.pool_works == theirs.pool_works),
             ("who waits, and since when", ours.waiters == theirs.waiters),
             ("what is pinned", ours.scheduler.pinned() == theirs.scheduler.pinned()),
+            ("which Nodes are live", self.tables().nodes().keys().all(has_same_life)),
         ];
         for (what, _) in differences.iter().filter(|(_, same)| !same) {
             differs((*what).to_owned());

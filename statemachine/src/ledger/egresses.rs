@@ -374,7 +374,7 @@ impl Ledger {
     }
 
     /// Deletes an Egress, and frees its addresses: R10.18, R15.3.
-    fn remove_egress(&mut self, name: &Name) {
+    pub(super) fn remove_egress(&mut self, name: &Name) {
         self.emit(Event::Deleted(ObjectId::Egress(name.clone())));
         let Some(row) = self.remove::<EgressRow>(name) else { return };
         self.remove::<EgressRest>(name);

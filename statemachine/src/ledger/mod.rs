@@ -4,7 +4,7 @@
 //! this file; from the commands down to the rows, the others are:
 //!
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`, `settings`, `sweep`,
-//!   `observe`, `adopt`, `agents`, `attachments`;
+//!   `observe`, `adopt`, `agents`, `attachments`, `sessions`;
 //! - what follows from them: `work` on a reservation, with `plan` and `retention`, which decide it; `waiting`;
 //! - addresses: `tenants` says whose pools they may come from, `search` finds them, `holding` grants and frees them;
 //! - rows: `state` changes them and what is `derived`, and can take both back;
@@ -33,6 +33,7 @@ mod release;
 mod reservations;
 mod retention;
 mod search;
+mod sessions;
 mod settings;
 mod state;
 mod sweep;
@@ -83,7 +84,7 @@ pub struct Ledger {
     changes: Vec<Change>,
     /// Notes on addresses that the command being applied gave: R4.17.
     noted: Vec<(OwnerKey, IpAddr, Note)>,
-    /// For each Node, the latest command of the entry that changed it: R11.23.
+    /// For each Node, the latest command of the entry that changed it or its session: R11.23.
     node_causes: BTreeMap<Name, Cause>,
     /// The latest entry may have left work to the next.
     unfinished: bool,
@@ -316,6 +317,7 @@ impl Ledger {
             Action::DeleteAgent(delete) => self.delete_agent(delete),
             Action::Attach(attach) => self.attach(source, attach),
             Action::Detach(detach) => self.detach(detach),
+            Action::PutSessions(put) => self.put_sessions(put),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => Ok(Outcome::default()),
         }

@@ -19,6 +19,14 @@ use crate::{Millis, Name};
 /// Most moves of one rebalancing.
 const MAX_MOVES: u32 = 256;
 
+/// R11.39
+pub(super) fn check_node_name(field: &str, name: &str) -> Result<(), Rejection> {
+    if name.is_empty() || name.len() > 253 {
+        return Err(malformed(field, name, "1 to 253 bytes"));
+    }
+    Ok(())
+}
+
 fn clamped(capacity: Option<i64>) -> Option<u32> {
     capacity.and_then(|asked| u32::try_from(asked.clamp(0, CAPACITY_MAX)).ok())
 }
@@ -52,9 +60,7 @@ struct EntryCauses {
 impl Ledger {
     /// R11.3, R11.39, R11.41
     pub(super) fn put_node(&mut self, source: &Source, put: &PutNode) -> Result<Outcome, Rejection> {
-        if put.name.is_empty() || put.name.len() > 253 {
-            return Err(malformed("metadata.name", &put.name, "1 to 253 bytes"));
-        }
+        check_node_name("metadata.name", &put.name)?;
         let old = self.tables().nodes().get(&put.name).cloned();
         if let Some(row) = &old {
             same_source("Node", &put.name, &row.source, source)?;

@@ -9,8 +9,10 @@ use crate::outcome::Ineligible;
 /// How many Nodes fail which test for an address, and which test each Node fails first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
-    /// Nodes that are not live.
+    /// Nodes that are not ready.
     pub not_ready: u32,
+    /// Nodes whose agents have no active session.
+    pub no_agent: u32,
     /// Nodes that do not run Linux.
     pub not_linux: u32,
     /// Nodes that the pool's selector does not match. If the pool is unknown, these are all that pass the tests before.
@@ -42,6 +44,7 @@ impl Scheduler {
             *match why {
                 None => &mut explanation.eligible,
                 Some(Ineligible::NotReady) => &mut explanation.not_ready,
+                Some(Ineligible::NoAgent) => &mut explanation.no_agent,
                 Some(Ineligible::NotLinux) => &mut explanation.not_linux,
                 Some(Ineligible::SelectorMismatch) => &mut explanation.selector_mismatch,
                 Some(Ineligible::Drained) => &mut explanation.drained,

@@ -42,6 +42,7 @@ use self::ring::Ring;
 use self::slab::Slab;
 use crate::Name;
 use crate::command::Selector;
+use crate::session::Life;
 use crate::settings::{Policy, Settings};
 
 /// Only for look-ups. Its order is never visible, and its hasher has no random key.
@@ -139,6 +140,11 @@ impl Scheduler {
     /// Whether an address is pinned to its Node.
     pub fn is_pinned(&self, ip: IpAddr) -> bool {
         self.address_ids.get(&ip).is_some_and(|id| self.addresses[*id].pinned)
+    }
+
+    /// Whether a Node is live; `None` if it is not declared.
+    pub fn life(&self, node: &str) -> Option<Life> {
+        self.nodes[*self.node_ids.get(node)?].life()
     }
 
     /// How many addresses a Node carries.

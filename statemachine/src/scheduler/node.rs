@@ -7,6 +7,7 @@ use crate::Name;
 use crate::change::MoveReason;
 use crate::command::Selector;
 use crate::outcome::Ineligible;
+use crate::session::Life;
 
 /// A Node cannot realise more Egress addresses than so many.
 pub(super) const LARGEST_CAPACITY: u32 = 255;
@@ -17,7 +18,7 @@ pub struct NodeInput {
     /// Labels.
     pub labels: BTreeMap<Name, Name>,
     /// Whether it is live.
-    pub ready: bool,
+    pub life: Life,
     /// Whether an operator drained it.
     pub drained: bool,
     /// How many addresses it may carry, clamped to 0..=255. `None` if the default counts.
@@ -53,6 +54,11 @@ impl Node {
         Node { name, input: None, on: Vec::new(), points, seats: Vec::new(), unready_in: Vec::new() }
     }
 
+    /// Whether it is live; `None` if it is gone.
+    pub fn life(&self) -> Option<Life> {
+        self.input.as_ref().map(|input| input.life)
+    }
+
     /// How many addresses it carries.
     pub fn load(&self) -> u32 {
         u32::try_from(self.on.len()).expect("addresses have u32 ids")
@@ -71,11 +77,15 @@ impl Node {
     /// The first test that it fails for a pool with this selector, capacity left aside: R11.1. An unknown pool has no
     /// selector, and matches no Node.
     pub fn fails(&self, selector: Option<&Selector>) -> Option<Ineligible> {
-        self.fails_as(self.input.as_ref().is_some_and(|input| input.ready), selector)
+        match self.life() {
+            Some(Life::Live) => self.fails_if_live(selector),
+            Some(Life::NotReady) | None => Some(Ineligible::NotReady),
+            Some(Life::Away | Life::NoAgent) => Some(Ineligible::NoAgent),
+        }
     }
 
-    fn fails_as(&self, ready: bool, selector: Option<&Selector>) -> Option<Ineligible> {
-        let Some(input) = self.input.as_ref().filter(|_| ready) else { return Some(Ineligible::NotReady) };
+    fn fails_if_live(&self, selector: Option<&Selector>) -> Option<Ineligible> {
+        let Some(input) = &self.input else { return Some(Ineligible::NotReady) };
         if input.labels.get("kubernetes.io/os").is_some_and(|os| &**os != "linux") {
             return Some(Ineligible::NotLinux);
         }
@@ -87,16 +97,18 @@ impl Node {
 
     /// Whether it fails only because it is not ready, for a pool with this selector and capacity left aside.
     pub fn is_unready_for(&self, selector: &Selector) -> bool {
-        let unready = self.input.as_ref().is_some_and(|input| !input.ready);
-        unready && self.fails_as(true, Some(selector)).is_none()
+        self.life() == Some(Life::NotReady) && self.fails_if_live(Some(selector)).is_none()
     }
 
     /// Why an address of a pool with this selector can no longer be on it: R11.10. With `unready_stays`, it does not
     /// matter whether the Node is ready.
     pub fn refuses(&self, selector: &Selector, unready_stays: bool) -> Option<MoveReason> {
         let Some(input) = &self.input else { return Some(MoveReason::NodeGone) };
-        Some(match self.fails_as(input.ready || unready_stays, Some(selector))? {
+        let stays = input.life == Life::Away || (input.life == Life::NotReady && unready_stays);
+        let fails = if stays { self.fails_if_live(Some(selector)) } else { self.fails(Some(selector)) };
+        Some(match fails? {
             Ineligible::NotReady => MoveReason::NodeNotReady,
+            Ineligible::NoAgent => MoveReason::NoAgent,
             Ineligible::NotLinux | Ineligible::SelectorMismatch => MoveReason::NodeMismatch,
             Ineligible::Drained => MoveReason::NodeDrained,
             Ineligible::AtCapacity { .. } => MoveReason::OverCapacity,

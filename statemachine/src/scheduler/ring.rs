@@ -212,6 +212,7 @@ impl Ring {
 mod tests {
     use super::*;
     use crate::scheduler::NodeInput;
+    use crate::session::Life;
 
     /// Asking each Node of a level and walking the circle must find the same one, also behind the wrap.
     #[test]
@@ -220,7 +221,7 @@ mod tests {
         let mut ring = Ring::new(Selector::default());
         for i in 0..200 {
             let mut node = Node::new(format!("node-{i}").into());
-            node.input = Some(NodeInput { labels: [].into(), ready: true, drained: false, capacity: None });
+            node.input = Some(NodeInput { labels: [].into(), life: Life::Live, drained: false, capacity: None });
             node.on = if i % 40 == 0 { Vec::new() } else { vec![0] };
             let id = nodes.insert(node);
             ring.join(id, &nodes, true);

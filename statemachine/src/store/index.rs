@@ -24,7 +24,7 @@ use crate::Revision;
 use crate::codec::{self, Kind};
 
 /// How many changes a run of level 0 covers. These runs begin at revisions 1, 1 + `RUN_CHANGES`, and so on.
-const RUN_CHANGES: u64 = 1_024;
+pub(super) const RUN_CHANGES: u64 = 1_024;
 /// How many runs of one level make one of the next.
 const FAN: u64 = 16;
 /// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 values at a time.

@@ -101,6 +101,8 @@ mod tests {
             any_name().prop_map(Key::Node),
             Just(Key::Adoption(())),
             any_name().prop_map(Key::Agent),
+            Just(Key::Liveness(())),
+            any_name().prop_map(Key::Session),
             (any_name(), any_name(), any_name())
                 .prop_map(|(node, container, interface)| Key::Attachment(AttachmentId { node, container, interface })),
         ]

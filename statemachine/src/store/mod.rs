@@ -23,6 +23,8 @@ mod kind_digests;
 mod locks;
 mod meta;
 mod open;
+mod restored;
+mod row_digests;
 mod scan;
 pub mod snapshot;
 mod view;
@@ -40,6 +42,7 @@ pub use key::{decode_key, encode_key};
 pub use kind_digests::KindDigests;
 pub use meta::{Extent, Meta};
 pub use open::{Opened, Options, SetAside};
+pub use row_digests::RowDigests;
 pub use scan::SnapshotScan;
 
 use crate::{Change, Command, Ledger, Rejection};

@@ -21,6 +21,7 @@ use holdfast_statemachine::row::{
     LostPod, LostRow, NodeRow, OrdinalRow, Pending, PlacementRow, PodRef, Policy, PoolId, PoolKind, PoolRow, PoolUse,
     PoolUser, PoolWork, ReservationRow, Retained, RetiredRow, Settings, Stamp,
 };
+use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
 use holdfast_statemachine::{Action, Barred, Command, Entry, Family, Key, Name, Range, Row};
 
 /// How many variants there are, by a list that the compiler holds to be complete.
@@ -36,11 +37,11 @@ macro_rules! variants {
 variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::PoolUse(..), Key::Retired(..),
     Key::Grant(..), Key::Cooling(..), Key::Reservation(..), Key::Ordinal(..), Key::Egress(..), Key::EgressRest(..),
     Key::Placement(..), Key::Node(..), Key::Adoption(..), Key::PoolWork(..), Key::Lost(..), Key::Agent(..),
-    Key::Attachment(..));
+    Key::Attachment(..), Key::Liveness(..), Key::Session(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
     Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
-    Row::Attachment(..));
+    Row::Attachment(..), Row::Liveness(..), Row::Session(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -48,17 +49,19 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::DeleteEgress(..), Action::PutNode(..), Action::DeleteNode(..), Action::Drain(..), Action::Undrain(..),
     Action::Pin(..), Action::Unpin(..), Action::Rebalance(..), Action::PutSettings(..), Action::Sweep(..),
     Action::Observe(..), Action::Adopt(..), Action::RaiseRules(..), Action::Fence(..), Action::LosePod(..),
-    Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..));
+    Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..),
+    Action::PutSessions(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
     Event::Unplaced { .. }, Event::Pinned { .. }, Event::Drained { .. }, Event::Retired { .. }, Event::Settings,
     Event::AdoptionBegun { .. }, Event::Conflict(..), Event::AdoptionEnded { .. }, Event::Rules { .. },
     Event::PodLost { .. }, Event::PodsEnded { .. }, Event::Fenced { .. }, Event::AgentAccepted { .. },
-    Event::AgentRemoved { .. }, Event::Attached { .. }, Event::Detached { .. });
+    Event::AgentRemoved { .. }, Event::Attached { .. }, Event::Detached { .. }, Event::Liveness(..),
+    Event::SessionBegun { .. }, Event::SessionChanged { .. }, Event::SessionEnded { .. });
 variants!(REASONS, MoveReason: MoveReason::Homeless, MoveReason::NodeNotReady, MoveReason::NodeGone,
     MoveReason::NodeMismatch, MoveReason::OverCapacity, MoveReason::NodeDrained, MoveReason::Pin,
-    MoveReason::Rebalance, MoveReason::Recomputed, MoveReason::AddressGone);
+    MoveReason::Rebalance, MoveReason::Recomputed, MoveReason::AddressGone, MoveReason::NoAgent);
 variants!(NOTES, Note: Note::NotHeld { .. }, Note::WasCooling { .. }, Note::WasHeadroom { .. },
     Note::CapacityClamped { .. }, Note::LeftAlone { .. }, Note::Retired { .. },
     Note::Conflict(..));
@@ -76,9 +79,9 @@ variants!(NEEDS, Need: Need::Pod(..), Need::Wanted, Need::Undeclared);
 variants!(BARRED, Barred: Barred::NotForNamespace { .. }, Barred::OverQuota { .. });
 variants!(CONFLICTS, ConflictReason: ConflictReason::Held { .. }, ConflictReason::UnknownPool, ConflictReason::Outside,
     ConflictReason::OrdinalHolds { .. }, ConflictReason::PodBound { .. }, ConflictReason::OrdinalBound { .. },
-    ConflictReason::OwnerHolds { .. }, ConflictReason::Refused { .. });
+    ConflictReason::OwnerHolds { .. }, ConflictReason::Refused { .. }, ConflictReason::Revoked { .. });
 variants!(INELIGIBLE, Ineligible: Ineligible::NotReady, Ineligible::NotLinux, Ineligible::SelectorMismatch,
-    Ineligible::Drained, Ineligible::AtCapacity { .. });
+    Ineligible::Drained, Ineligible::AtCapacity { .. }, Ineligible::NoAgent);
 variants!(WAITINGS, Waiting: Waiting::UnknownPool { .. }, Waiting::Exhausted { .. }, Waiting::NoBlock { .. },
     Waiting::AddressHeld { .. }, Waiting::AddressOutside { .. }, Waiting::FixedAddressMissing { .. },
     Waiting::PoolOverlap { .. }, Waiting::RangeStillHeld { .. }, Waiting::NotAdopted,
@@ -200,6 +203,8 @@ pub fn keys() -> Vec<Key> {
         Key::Lost(v4()),
         Key::Agent(n("node-1")),
         Key::Attachment(attachment()),
+        Key::Liveness(()),
+        Key::Session(n("node-1")),
     ]
 }
 
@@ -226,6 +231,10 @@ fn attachment_row() -> AttachmentRow {
         ],
         stamp: stamp(),
     }
+}
+
+fn session(state: SessionState) -> Session {
+    Session { boot: n("b1"), lease: 3_000, state }
 }
 
 pub fn rows() -> Vec<Row> {
@@ -304,6 +313,7 @@ pub fn rows() -> Vec<Row> {
         Row::Adoption(AdoptionRow {
             mode: Mode::Antrea,
             complete: true,
+            restored: true,
             conflicts: conflicts(),
             conflicts_total: 300,
             others: BTreeSet::from([7, u64::MAX]),
@@ -325,6 +335,8 @@ pub fn rows() -> Vec<Row> {
         }),
         Row::Agent(agent_row()),
         Row::Attachment(attachment_row()),
+        Row::Liveness(Liveness::Session),
+        Row::Session(session(SessionState::Restarting { holds: vec![v4(), v6()] })),
     ]
 }
 
@@ -339,6 +351,7 @@ pub fn conflicts() -> Vec<Conflict> {
         ConflictReason::OrdinalBound { pod: pod() },
         ConflictReason::OwnerHolds { by: ordinal(), address: v6() },
         ConflictReason::Refused { code: n("OtherSource") },
+        ConflictReason::Revoked { from: ordinal() },
     ];
     reasons.map(conflict).to_vec()
 }
@@ -447,6 +460,7 @@ fn later_actions() -> Vec<Action> {
         Action::Adopt(Adopt::Begin { mode: Mode::Standalone }),
         Action::Adopt(Adopt::Held(adopt_items())),
         Action::Adopt(Adopt::End),
+        Action::Adopt(Adopt::Revoke(vec![(v4(), ordinal())])),
         Action::ReleaseRetained(ReleaseRetained { id: set(), ordinal: Some(1) }),
         Action::PutAgent(PutAgent { node: n("node-1"), machine: n("m1"), boot: n("b1") }),
         Action::DeleteAgent(DeleteAgent { node: n("node-1"), boot: n("b1") }),
@@ -461,6 +475,10 @@ fn later_actions() -> Vec<Action> {
             namespace_labels: labels(),
         }),
         Action::Detach(Detach { id: attachment(), boot: n("b1") }),
+        Action::PutSessions(PutSessions {
+            liveness: Liveness::Both,
+            sessions: vec![(n("node-1"), Some(session(SessionState::Withdrawn))), (n("node-2"), None)],
+        }),
     ]
 }
 
@@ -538,6 +556,10 @@ pub fn events() -> Vec<Event> {
         Event::Attached { address, id: attachment(), pod: pod() },
         Event::Detached { id: attachment(), had: Some((address, pod())) },
         Event::Detached { id: attachment(), had: None },
+        Event::Liveness(Liveness::Kubelet),
+        Event::SessionBegun { node: n("node-1"), session: session(SessionState::Active) },
+        Event::SessionChanged { node: n("node-1"), session: session(SessionState::Vanished) },
+        Event::SessionEnded { node: n("node-1") },
     ]);
     events
 }
@@ -554,6 +576,7 @@ pub fn reasons() -> Vec<MoveReason> {
         MoveReason::Rebalance,
         MoveReason::Recomputed,
         MoveReason::AddressGone,
+        MoveReason::NoAgent,
     ]
 }
 
@@ -617,6 +640,7 @@ pub fn ineligible() -> Vec<Ineligible> {
         Ineligible::SelectorMismatch,
         Ineligible::Drained,
         Ineligible::AtCapacity { carried: 4, capacity: 4 },
+        Ineligible::NoAgent,
     ]
 }
 

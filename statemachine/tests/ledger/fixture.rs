@@ -10,6 +10,7 @@ use holdfast_statemachine::command::{
     ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
 };
 use holdfast_statemachine::row::{EgressRow, Holder, Pending, PodRef};
+use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
 use holdfast_statemachine::{
     Action, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, PoolKind, Rejection, Row, Source,
     Waiting,
@@ -139,6 +140,19 @@ pub fn put_node(name: &str) -> PutNode {
 
 pub fn put_agent(node: &str, machine: &str, boot: &str) -> Action {
     Action::PutAgent(PutAgent { node: node.into(), machine: machine.into(), boot: boot.into() })
+}
+
+pub fn session(state: SessionState) -> Session {
+    Session { boot: "b1".into(), lease: 3_000, state }
+}
+
+pub fn restarting() -> SessionState {
+    SessionState::Restarting { holds: vec![ip("1.1.1.1")] }
+}
+
+pub fn sessions(liveness: Liveness, states: &[(&str, Option<SessionState>)]) -> Action {
+    let sessions = states.iter().map(|(node, state)| (Name::from(*node), state.clone().map(session))).collect();
+    Action::PutSessions(PutSessions { liveness, sessions })
 }
 
 /// Asks pool `p` for `eth0` of a Pod in namespace `n`, in the boot `b1`.
@@ -307,6 +321,11 @@ impl<M: Machine> Fixture<M> {
             }
             changed.push(self.changes.len());
         }
+    }
+
+    /// What the last entry changed.
+    pub fn events(&self) -> Vec<Event> {
+        self.changes.iter().map(|change| change.event.clone()).collect()
     }
 
     pub fn row(&self, key: &Key) -> Option<Row> {

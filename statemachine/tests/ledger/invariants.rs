@@ -390,6 +390,7 @@ fn only_what_must_moves(before: &Rows, entry: &Entry, changes: &[Change]) -> Hel
             MoveReason::Recomputed => may_recompute,
             MoveReason::Homeless => false,
             MoveReason::NodeNotReady
+            | MoveReason::NoAgent
             | MoveReason::NodeGone
             | MoveReason::NodeMismatch
             | MoveReason::OverCapacity

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_statemachine::adopt::Adopt;
+use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::ReleaseGrant;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Cause, Change, Command, Entry, Event, Ledger, Outcome, Rejection, Revision};
@@ -225,13 +226,14 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::Fence(_)
             | Action::LosePod(_)
             | Action::PutAgent(_)
+            | Action::PutSessions(_)
             | Action::Attach(_)
             | Action::Detach(_)
             | Action::Adopt(Adopt::Begin { .. } | Adopt::End)
     )
 }
 
-/// The refusals that a history meets, and what it reaches of lost Pods and attachments.
+/// The refusals that a history meets, and what it reaches of lost Pods, attachments and sessions.
 fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
     let mut ledger = Ledger::empty();
     let mut cases = BTreeSet::new();
@@ -240,6 +242,7 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
         cases.extend(outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).map(Rejection::code));
         cases.extend(changes.iter().filter_map(|change| match change.event {
             Event::PodLost { .. } => Some("lost"),
+            Event::Placed { why: MoveReason::NoAgent, .. } => Some("failover"),
             Event::Detached { .. } if change.cause == Cause::Deadline => Some("abandoned"),
             _ => None,
         }));
@@ -259,7 +262,7 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
 
 /// Ledger and model would also agree on histories in which every Attach is refused.
 #[test]
-fn histories_reach_lost_pods_and_attachments() {
+fn histories_reach_lost_pods_attachments_and_sessions() {
     let (strategy, mut runner) = (history(1), TestRunner::deterministic());
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
     for _ in 0..256 {
@@ -267,7 +270,7 @@ fn histories_reach_lost_pods_and_attachments() {
             *counts.entry(case).or_default() += 1;
         }
     }
-    let states = ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second"];
+    let states = ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second", "failover"];
     for case in states.into_iter().chain(["InUse", "Detached", "OtherPod", "Unreserved", "NoAgent"]) {
         assert!(counts.get(case).is_some_and(|count| *count >= 3), "too few histories reach {case}: {counts:?}");
     }

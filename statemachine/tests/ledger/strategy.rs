@@ -20,11 +20,13 @@ use proptest::sample::select;
 
 mod attachments;
 mod loss;
+mod sessions;
 mod stories;
 mod tenants;
 
 use attachments::{of_agent, sandboxes};
 use loss::{lose_pod, loss};
+use sessions::{gateway, put_sessions};
 use stories::{adoption, outage, rotation, succession};
 use tenants::{labels, release_retained, tenants};
 
@@ -90,11 +92,12 @@ pub fn history(batch: usize) -> BoxedStrategy<Vec<Step>> {
         ];
         option::weighted(0.4, (story, any::<prop::sample::Index>()))
     };
-    // This story is drawn beside the others, so that it makes none of them rarer.
+    // These stories are drawn beside the others, so that they make none of them rarer.
     let attached = option::weighted(0.35, (sandboxes(batch), any::<prop::sample::Index>()));
-    (prelude(), vec(step, 1..40), attached, story(), story())
-        .prop_map(|(mut all, mut steps, attached, one, other)| {
-            for (story, at) in attached.into_iter().chain(one).chain(other) {
+    let carried = option::weighted(0.2, (gateway(batch), any::<prop::sample::Index>()));
+    (prelude(), vec(step, 1..40), attached, carried, story(), story())
+        .prop_map(|(mut all, mut steps, attached, carried, one, other)| {
+            for (story, at) in attached.into_iter().chain(carried).chain(one).chain(other) {
                 let at = at.index(steps.len());
                 steps.splice(at..at, story);
             }
@@ -183,6 +186,7 @@ fn action() -> BoxedStrategy<Action> {
         1 => (0..4_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
         4 => lose_pod(),
         4 => of_agent(),
+        1 => put_sessions(),
         1 => node().prop_map(|node| Action::Fence(Fence { node })),
     ]
     .boxed()

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use holdfast_statemachine::command::Selector;
 use holdfast_statemachine::row::{CreationKey, Policy};
 use holdfast_statemachine::scheduler::{AddressInput, Decision, NodeInput, Scheduler};
+use holdfast_statemachine::session::Life;
 use holdfast_statemachine::{Name, change::MoveReason};
 
 fn name(text: &str) -> Name {
@@ -21,7 +22,7 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn live(capacity: Option<u32>) -> NodeInput {
-    NodeInput { labels: [].into(), ready: true, drained: false, capacity }
+    NodeInput { labels: [].into(), life: Life::Live, drained: false, capacity }
 }
 
 /// An address of an Egress created at that second, in the pool `pool`, without a Node.

@@ -9,6 +9,7 @@ use holdfast_statemachine::command::Selector;
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::{CreationKey, Policy};
 use holdfast_statemachine::scheduler::{Decision, NodeInput};
+use holdfast_statemachine::session::Life;
 
 /// CRC-32 (IEEE).
 pub fn crc32(text: &str) -> u32 {
@@ -60,7 +61,9 @@ impl Naive {
         let input = &self.nodes[node];
         let linux = input.labels.get("kubernetes.io/os").is_none_or(|os| os.as_ref() == "linux");
         let matches = self.pools.get(pool).is_some_and(|selector| selector.matches(&input.labels));
-        if !input.ready {
+        if matches!(input.life, Life::Away | Life::NoAgent) {
+            Some(Ineligible::NoAgent)
+        } else if input.life == Life::NotReady {
             Some(Ineligible::NotReady)
         } else if !linux {
             Some(Ineligible::NotLinux)
@@ -129,10 +132,12 @@ impl Naive {
     /// Whether so many of a pool's Nodes are not ready that placements stay.
     fn is_disrupted(&self, pool: &Name) -> bool {
         let mut ready_all = self.clone();
-        ready_all.nodes.values_mut().for_each(|input| input.ready = true);
+        for input in ready_all.nodes.values_mut().filter(|input| input.life == Life::NotReady) {
+            input.life = Life::Live;
+        }
         let all: Vec<&Name> =
             self.nodes.keys().filter(|node| ready_all.fails_but_capacity(pool, node).is_none()).collect();
-        let unready = all.iter().filter(|node| !self.nodes[**node].ready).count();
+        let unready = all.iter().filter(|node| self.nodes[**node].life == Life::NotReady).count();
         let share = self.unready_share as usize;
         unready == all.len() || (unready > 2 && 100 * unready >= share * all.len())
     }
@@ -143,26 +148,17 @@ impl Naive {
         if !self.nodes.contains_key(node) {
             return Some(MoveReason::NodeGone);
         }
-        if !self.pools.contains_key(&address.pool) {
-            // It stays until it is given up, as if the pool matched every Node.
-            let mut as_known = self.clone();
-            as_known.pools.insert(address.pool.clone(), Selector::default());
-            return Some(match as_known.fails_but_capacity(&address.pool, node)? {
-                Ineligible::NotReady => MoveReason::NodeNotReady,
-                Ineligible::Drained => MoveReason::NodeDrained,
-                _ => MoveReason::NodeMismatch,
-            });
+        let mut as_if = self.clone();
+        // An address whose pool is gone stays until it is given up, as if the pool matched every Node.
+        as_if.pools.entry(address.pool.clone()).or_default();
+        let may_stay = self.policy != Policy::ConsistentHash && self.pools.contains_key(&address.pool);
+        let life = &mut as_if.nodes.get_mut(node).unwrap().life;
+        if *life == Life::Away || (*life == Life::NotReady && may_stay && self.is_disrupted(&address.pool)) {
+            *life = Life::Live;
         }
-        if self.policy != Policy::ConsistentHash && self.is_disrupted(&address.pool) {
-            let mut as_ready = self.clone();
-            as_ready.nodes.get_mut(node).unwrap().ready = true;
-            return Some(match as_ready.fails_but_capacity(&address.pool, node)? {
-                Ineligible::Drained => MoveReason::NodeDrained,
-                _ => MoveReason::NodeMismatch,
-            });
-        }
-        Some(match self.fails_but_capacity(&address.pool, node)? {
+        Some(match as_if.fails_but_capacity(&address.pool, node)? {
             Ineligible::NotReady => MoveReason::NodeNotReady,
+            Ineligible::NoAgent => MoveReason::NoAgent,
             Ineligible::NotLinux | Ineligible::SelectorMismatch => MoveReason::NodeMismatch,
             Ineligible::Drained => MoveReason::NodeDrained,
             Ineligible::AtCapacity { .. } => unreachable!("capacity is not tested here"),

@@ -66,13 +66,13 @@ fn node_inputs() -> impl Strategy<Value = NodeInput> {
     let capacity = prop_oneof![2 => Just(None), 4 => (0..6_u32).prop_map(Some), 1 => Just(Some(1_000))];
     let zone = prop_oneof![Just(None), Just(Some("a")), Just(Some("b"))];
     let os = prop_oneof![4 => Just(None), 4 => Just(Some("linux")), 1 => Just(Some("windows"))];
-    (capacity, zone, os, prop::bool::weighted(0.85), prop::bool::weighted(0.1)).prop_map(
-        |(capacity, zone, os, ready, drained)| {
-            let labels = [("zone", zone), ("kubernetes.io/os", os)];
-            let labels = labels.into_iter().filter_map(|(key, value)| Some((name(key), name(value?)))).collect();
-            NodeInput { labels, ready, drained, capacity }
-        },
-    )
+    let life =
+        prop_oneof![14 => Just(Life::Live), 3 => Just(Life::NotReady), 2 => Just(Life::Away), 1 => Just(Life::NoAgent)];
+    (capacity, zone, os, life, prop::bool::weighted(0.1)).prop_map(|(capacity, zone, os, life, drained)| {
+        let labels = [("zone", zone), ("kubernetes.io/os", os)];
+        let labels = labels.into_iter().filter_map(|(key, value)| Some((name(key), name(value?)))).collect();
+        NodeInput { labels, life, drained, capacity }
+    })
 }
 
 fn policies() -> impl Strategy<Value = Policy> {

@@ -120,7 +120,7 @@ fn a_lost_node_moves_its_own_addresses_alone() {
             let mut scheduler = hundred_nodes(capacity);
             let carried = scheduler.addresses_on(lost);
             let mut gone = live(None);
-            gone.ready = false;
+            gone.life = Life::NotReady;
             scheduler.put_node(&name(lost), gone);
             let decisions = act(&mut scheduler);
             assert_eq!(decisions.iter().map(|decision| decision.ip).collect::<Vec<_>>(), carried);

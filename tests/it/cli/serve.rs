@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::fixtures::{Group, command, free_addresses, http_get, run};
+use crate::fixtures::{Group, command, free_addresses, http_get, http_until, run};
 
 /// How long a test waits for anything. Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -82,8 +82,7 @@ fn metrics_and_health_are_served_over_http() {
     let group = Group::start(1, &["--metrics-listen", &at]);
     let get = |path: &str| http_get(&at, path);
     assert!(get("/livez").starts_with("HTTP/1.1 200 "));
-    let ready = get("/readyz?verbose");
-    assert!(ready.starts_with("HTTP/1.1 200 ") && ready.contains("[+] up-to-date"), "{ready}");
+    http_until(&at, "/readyz?verbose", &["HTTP/1.1 200 ", "[+] up-to-date", "[+] read-index"]);
     let metrics = get("/metrics");
     assert!(metrics.lines().any(|line| line == "holdfast_leader 1.0") && metrics.contains("# EOF"), "{metrics}");
     drop(group);

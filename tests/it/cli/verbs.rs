@@ -29,7 +29,7 @@ fn every_answer_for_programs_has_its_fields() {
         ),
         (&["member", "list"], &["/items/2/address"]),
         (&["status"], &["/items/2/digest", "/items/0/endpoint", "/items/0/members/0/address", "/items/0/clusterId"]),
-        (&["check"], &["/items/2/recomputedDigest"]),
+        (&["check"], &["/items/2/recomputedDigest", "/group/alike/2"]),
     ];
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/cli.md");
     let reference = std::fs::read_to_string(path).expect("docs/cli.md is there");
@@ -44,6 +44,23 @@ fn every_answer_for_programs_has_its_fields() {
         let yaml = dev.holdfast(&[args, &["-o", "yaml"]].concat()).expect(0).out;
         serde_saphyr::from_str::<Value>(&yaml).unwrap_or_else(|error| panic!("{args:?}: {error}: {yaml}"));
     }
+}
+
+#[test]
+fn the_status_and_the_pictures_fit_one_screen() {
+    let dev = Dev::start(&examples());
+    let status = dev.holdfast(&["status"]).expect(0);
+    for start in ["members: ", "pools nearly full: none", "waiting: 1 reservation (for up to "] {
+        status.line(start);
+    }
+    status.line("Egress addresses on no Node: 1 SelectorMismatch");
+    assert!(status.line("REPLICA").contains(" LAG ") && status.out.lines().count() < 24, "{status:#?}");
+    let map = dev.holdfast(&["pool", "map", "pods-v4"]).expect(0);
+    let reference = include_str!("../../../docs/cli.md");
+    assert!(map.out.lines().count() == 3 && map.out.lines().all(|line| reference.contains(line)), "{map:#?}");
+    dev.holdfast(&["pool", "map", "none"]).expect(1);
+    let load = dev.holdfast(&["node", "load"]).expect(0);
+    assert!(load.line("gateway-1").ends_with(" ██") && load.line("worker-2").contains(" █·"), "{load:#?}");
 }
 
 #[test]
@@ -143,7 +160,7 @@ fn leadership_is_transferred_and_snapshots_are_taken() {
     let other = if leader.trim() == "dev-3" { "dev-1" } else { "dev-3" };
     assert_eq!(dev.holdfast(&["leader", "transfer", "--to", other]).expect(0).out.trim(), other);
     assert_eq!(dev.holdfast(&["leader", "show"]).expect(0).out.trim(), other);
-    let taken = dev.holdfast(&["snapshot", "-o", "json"]).expect(0).json();
+    let taken = dev.holdfast(&["snapshot", "take", "-o", "json"]).expect(0).json();
     assert_eq!(taken["items"].as_array().map(Vec::len), Some(3), "{taken}");
     assert_eq!(dev.holdfast(&["member", "list"]).expect(0).out.lines().count(), 4);
 }

@@ -136,10 +136,11 @@ async fn a_replica_without_its_volume_waits_to_be_replaced(replicas: &Replicas) 
     let before = replicas.status().await;
     // This replica would form a group with others that are empty, too.
     let node = replicas.node_of("holdfast-0");
+    // The scheduler may overlook a volume that appears while it tries to place the Pod.
+    replicas.cluster.add_volume(node);
     // The claim is deleted with the Pod that uses it.
     replicas.kubectl(&["delete", "persistentvolumeclaim/data-holdfast-0", "--wait=false"]).expect(0);
     replicas.kubectl(&["delete", "pod", "holdfast-0"]).expect(0);
-    replicas.cluster.add_volume(node);
     let replace = eventually("it names the command", async || {
         let status = replicas.client([0]).status(StatusRequest {}).await.ok()?;
         let command = |warning: &String| Some(warning.split_once("`holdfast ")?.1.split_once('`')?.0.to_owned());
@@ -201,7 +202,9 @@ fn helm_installs_a_group_in_the_place_of_this_one(replicas: &Replicas) {
     }
     cluster.kubectl(&["create", "namespace", "holdfast"]).expect(0);
     cluster.kubectl(&["label", "namespace", "holdfast", "pod-security.kubernetes.io/enforce=restricted"]).expect(0);
-    cluster.helm(&["install", "holdfast", &format!("{ROOT}/deploy/chart"), "--namespace", "holdfast"]).expect(0);
+    let root = super::replicas::manifests();
+    let chart = format!("{}/deploy/chart", root.path().display());
+    cluster.helm(&["install", "holdfast", &chart, "--namespace", "holdfast"]).expect(0);
     replicas.rolled_out();
     one_replica_runs_on_each_node(replicas);
     let members = cluster.shell(&std::env::temp_dir(), "holdfast member list --kubernetes").expect(0);

@@ -2,8 +2,9 @@
 
 mod deployment;
 mod driver;
+mod egress;
 mod load;
-mod nodes;
+pub mod nodes;
 mod pods;
 mod replicas;
 mod workloads;

@@ -17,7 +17,7 @@ use crate::kubernetes::programs::{Programs, SWITCH, helm};
 use crate::kubernetes::server::Server;
 
 /// The environment variable by which a test knows that it runs in the namespaces, and where the cluster's files go.
-const DIRECTORY: &str = "HOLDFAST_CLUSTER_DIRECTORY";
+pub const DIRECTORY: &str = "HOLDFAST_CLUSTER_DIRECTORY";
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster");
 
 const SCHEDULER: &str = "system:kube-scheduler";
@@ -69,32 +69,11 @@ impl Cluster {
         }
         // What is built now is found later.
         if let Some(why) = impossible().or_else(|| Programs::with_nodes().and_then(|_| helm()).err()) {
-            assert!(!std::env::var(SWITCH).is_ok_and(|value| value == "on"), "{why}");
-            eprintln!("not tested: {why}");
+            not_tested(&why);
             return None;
         }
         plugins();
-        let directory = new_directory().join(test.replace("::", "-"));
-        std::fs::create_dir_all(&directory).expect("a directory for the cluster");
-        let mut again = Command::new(Path::new(SCRIPTS).join("namespaces"));
-        again.arg(format!("holdfast-{}", std::process::id())).arg(std::env::current_exe().expect("this test"));
-        again.args(args).env(DIRECTORY, &directory);
-        // In a process group of its own it does not hear of Ctrl-C. It ends with its input, and then removes what it
-        // made.
-        let again = again.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
-        let mut again = again.spawn().expect("bash");
-        let _input = again.stdin.take();
-        let mut passed = false;
-        for line in BufReader::new(again.stdout.take().expect("is piped")).lines().map_while(Result::ok) {
-            println!("{line}");
-            passed |= line.contains(success);
-        }
-        again.wait().expect("it can be waited for");
-        // The logs are kept.
-        for large in ["images", "node1/disk", "node2/disk", "node3/disk"] {
-            drop(std::fs::remove_dir_all(directory.join(large)));
-        }
-        assert!(passed, "{test} failed on its LAN; the logs are in {}", directory.display());
+        run_on_lan(test, args, &[], success);
         None
     }
 
@@ -133,6 +112,7 @@ impl Cluster {
         self.image("localhost/pause:1", "pause.tar", "/bin/sleep", &["infinity"]);
         // The README's example runs `sleep` of this image.
         self.image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
+        self.image("localhost/bash:1", "bash.tar", "/bin/bash", &[]);
         self.image_of_holdfast();
         self.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
         for number in NODES {
@@ -235,6 +215,40 @@ impl Cluster {
     }
 }
 
+/// Runs this program again on a LAN of its own, with these arguments and variables. It must print `success`.
+#[track_caller]
+pub fn run_on_lan(test: &str, args: &[&str], environment: &[(&str, &str)], success: &str) {
+    let directory = new_directory().join(test.replace("::", "-"));
+    std::fs::create_dir_all(&directory).expect("a directory for the cluster");
+    let mut again = Command::new(Path::new(SCRIPTS).join("namespaces"));
+    // The script removes the control groups of this name at its end, and two LANs may run at once.
+    again.arg(format!("holdfast-{:08x}", rand::random::<u32>())).arg(std::env::current_exe().expect("this test"));
+    again.args(args).env(DIRECTORY, &directory).envs(environment.iter().copied());
+    // In a process group of its own it does not hear of Ctrl-C. It ends with its input, and then removes what it
+    // made.
+    let again = again.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
+    let mut again = again.spawn().expect("bash");
+    let _input = again.stdin.take();
+    let mut passed = false;
+    for line in BufReader::new(again.stdout.take().expect("is piped")).lines().map_while(Result::ok) {
+        println!("{line}");
+        passed |= line.contains(success);
+    }
+    again.wait().expect("it can be waited for");
+    // The logs are kept.
+    for large in ["images", "node1/disk", "node2/disk", "node3/disk"] {
+        drop(std::fs::remove_dir_all(directory.join(large)));
+    }
+    assert!(passed, "{test} failed on its LAN; the logs are in {}", directory.display());
+}
+
+/// Says that a test is left out, or fails if it may not be.
+#[track_caller]
+pub fn not_tested(why: &str) {
+    assert!(!std::env::var(SWITCH).is_ok_and(|value| value == "on"), "{why}");
+    eprintln!("not tested: {why}");
+}
+
 /// The directory with Holdfast's CNI plugins, which are built if need be.
 pub fn plugins() -> PathBuf {
     run(&mut Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/node/plugins"))).expect(0).out.trim().into()
@@ -242,11 +256,14 @@ pub fn plugins() -> PathBuf {
 
 /// Says why there can be no cluster here.
 fn impossible() -> Option<String> {
+    let lacks_groups = !Path::new("/sys/fs/cgroup/memory/tasks").exists();
+    no_namespaces().or_else(|| lacks_groups.then(|| "a cluster needs control groups of version 1".to_owned()))
+}
+
+/// Says why no test can have a LAN of its own here.
+pub fn no_namespaces() -> Option<String> {
     if std::env::var(SWITCH).is_ok_and(|value| value == "off") {
         return Some(format!("{SWITCH}=off"));
-    }
-    if !Path::new("/sys/fs/cgroup/memory/tasks").exists() {
-        return Some("a cluster needs control groups of version 1".to_owned());
     }
     let tried = run(Command::new("unshare").args(["--net", "--pid", "--mount", "--fork", "true"]));
     (tried.code != 0).then(|| format!("a cluster needs root and namespaces: {}", tried.err))

@@ -12,6 +12,7 @@ use holdfast_api::v1::{AgentId, AttachRequest, Attachment, ListAttachmentsReques
 use holdfast_api::{Access, Client};
 use serde_json::json;
 
+use super::egress::an_egress_address_outlasts_a_drain_and_a_power_cut;
 use super::nodes::{Cluster, NODES};
 use super::replicas::Replicas;
 use super::workloads::{is_reachable, pod, pool, set_of};
@@ -53,6 +54,8 @@ async fn pods_get_their_addresses() {
         a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted,
         known_pods_come_back_while_the_group_is_away,
         kills_of_agent_and_plugin_give_no_address_twice,
+        // This leaves the gateway on.
+        an_egress_address_outlasts_a_drain_and_a_power_cut,
     );
     assert!(ran > 0, "no case is named like {wanted}");
     assert!(failed.is_empty(), "{failed:?}");
@@ -104,12 +107,6 @@ impl Replicas {
             found.inspect(|line| println!("{line}")).is_some()
         })
         .await;
-    }
-
-    fn all_ready(&self) {
-        self.cluster.kube("wait --for=condition=Ready --timeout=180s nodes --all");
-        self.rolled_out();
-        self.kubectl(&["rollout", "status", "daemonset/holdfast-agent", "--timeout=180s"]).expect(0);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The replicas and the agents as Pods.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use holdfast_api::{Access, Client};
@@ -9,7 +10,7 @@ use kube::Api;
 use tempfile::TempDir;
 
 use super::nodes::Cluster;
-use crate::fixtures::{Ran, command, credentials, run};
+use crate::fixtures::{Ran, SLOW_ELECTIONS, command, credentials, run};
 
 pub const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -28,7 +29,7 @@ impl Replicas {
         let section = readme.split("\n## ").find(|it| it.starts_with("Pods with addresses")).expect("a section");
         let commands: Vec<&str> = section.lines().filter_map(|line| line.strip_prefix("    $ ")).collect();
         assert_eq!(commands.len(), 6);
-        let printed = cluster.shell(Path::new(ROOT), &commands.join("\n")).expect(0).out;
+        let printed = cluster.shell(manifests().path(), &commands.join("\n")).expect(0).out;
         for shown in section.lines().filter(|line| line.starts_with("    ") && !line.contains('$')) {
             assert!(printed.contains(shown.trim()), "{shown} is not in {printed}");
         }
@@ -54,6 +55,14 @@ impl Replicas {
     #[track_caller]
     pub fn rolled_out(&self) {
         self.kubectl(&["rollout", "status", "statefulset/holdfast", "--timeout=300s"]).expect(0);
+    }
+
+    /// Waits until Nodes, replicas and agents are ready.
+    #[track_caller]
+    pub fn all_ready(&self) {
+        self.cluster.kube("wait --for=condition=Ready --timeout=180s nodes --all");
+        self.rolled_out();
+        self.kubectl(&["rollout", "status", "daemonset/holdfast-agent", "--timeout=180s"]).expect(0);
     }
 
     /// The Node that a replica's Pod runs on.
@@ -85,6 +94,19 @@ impl Replicas {
             .expect("endpoints")
             .with_timeout(Duration::from_secs(30))
     }
+}
+
+/// A directory with a copy of `deploy`, in which the replicas have the election timeouts of the tests.
+pub fn manifests() -> TempDir {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    run(Command::new("cp").arg("-a").arg(Path::new(ROOT).join("deploy")).arg(root.path())).expect(0);
+    let file = root.path().join("deploy/group/statefulset.yaml");
+    let text = std::fs::read_to_string(&file).expect("it is there");
+    let (before, after) = text.split_at(text.find("- name: HOLDFAST_DATA_DIR").expect("it is set"));
+    let indent = &before[before.trim_end().len()..];
+    let added = SLOW_ELECTIONS.map(|(name, value)| format!("- {{name: {name}, value: {value}}}{indent}")).concat();
+    std::fs::write(file, format!("{before}{added}{after}")).expect("writes");
+    root
 }
 
 fn endpoint(ordinal: usize) -> String {

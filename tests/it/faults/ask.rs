@@ -50,6 +50,14 @@ pub(crate) fn release(owner: &str) -> Action {
     Action::ReleaseGrant(ReleaseGrant { owner: Some(named("Owner", owner)), uid: String::new(), revision: None })
 }
 
+/// A Node whose labels are almost as large as they may be.
+pub(crate) fn large_node(number: usize) -> Action {
+    let labels = (0..64).map(|label| (format!("example.com/label-{label}"), "x".repeat(60))).collect();
+    let put =
+        v1::PutNode { name: format!("n{number}"), uid: "u".to_owned(), labels, ready: true, ..v1::PutNode::default() };
+    Action::PutNode(put)
+}
+
 /// Asks who holds an address. The answer is empty if nobody does.
 pub(crate) fn holder(address: &str, stale: bool) -> ListAddressesRequest {
     ListAddressesRequest { read: Some(Read { stale, ..Read::default() }), of: vec![named("Address", address)] }

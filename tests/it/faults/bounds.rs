@@ -1,11 +1,7 @@
 //! Queues, disks and open files that run out.
 
-use std::fs::File;
-use std::io::Write;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use futures::future::join_all;
 use holdfast_api::v1::command::Action;
@@ -15,7 +11,8 @@ use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::ask::{grant, holder, only, propose, put_pool, release};
+use super::ask::{grant, holder, large_node, only, propose, put_pool, release};
+use super::disk::Disk;
 use super::group::{Group, eventually};
 use super::serial;
 
@@ -65,59 +62,8 @@ async fn commands_beyond_the_queue_are_refused_at_once() {
     println!("{refused} of {clients} at once were refused, with room for {waiting} and {entry} in flight");
 }
 
-/// A small file system for a replica's data. Dropping it unmounts it.
-struct Disk<'a>(&'a Path);
-
-impl Disk<'_> {
-    /// Returns `None` if this process may not mount.
-    fn mount(at: &Path, bytes: u64) -> Option<Disk<'_>> {
-        std::fs::create_dir_all(at).expect("creates");
-        let size = format!("size={bytes}");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).output();
-        mounted.is_ok_and(|output| output.status.success()).then_some(Disk(at))
-    }
-}
-
-impl Drop for Disk<'_> {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("--lazy").arg(self.0).output();
-    }
-}
-
-/// Three replicas on small file systems of their own. A filler file on each takes up space.
-struct SmallDisks {
-    group: Group,
-    places: Vec<PathBuf>,
-}
-
 const SIZE: u64 = 160 << 20;
 const WATERMARK: u64 = 64 << 20;
-
-impl SmallDisks {
-    /// How many bytes are free on a disk.
-    fn free(&self, number: usize) -> u64 {
-        let stat = rustix::fs::statvfs(&self.places[number]).expect("it is mounted");
-        stat.f_bavail * stat.f_frsize
-    }
-
-    /// Grows the filler file until only this many bytes are free on a disk.
-    fn leave(&self, number: usize, free: u64) {
-        let path = self.places[number].join("filler");
-        let mut filler = File::options().create(true).append(true).open(path).expect("it is mounted");
-        let block = vec![0; 64 << 10];
-        while let Some(more) = self.free(number).checked_sub(free).filter(|more| *more > 0) {
-            let part = usize::try_from(more).unwrap_or(usize::MAX).min(block.len());
-            // The write fails when the disk is full to the last byte.
-            if filler.write(&block[..part]).is_err() {
-                break;
-            }
-        }
-    }
-
-    fn empty(&self, number: usize) {
-        std::fs::remove_file(self.places[number].join("filler")).expect("it is there");
-    }
-}
 
 /// Repeats a command until it is refused, and returns the error.
 async fn refused(client: &Client, action: impl Fn() -> Action) -> ClientError {
@@ -139,18 +85,13 @@ fn drain(node: &str) -> Action {
 async fn full_disks_refuse_grants_first_and_stop_no_replica() {
     let _alone = serial().await;
     let options = ["--disk-watermark", &WATERMARK.to_string()];
-    let group = Group::new(3, &options);
+    let mut group = Group::new(3, &options);
     let places: Vec<_> = group.replicas.iter().map(|replica| replica.data.clone()).collect();
-    let mounted = places.clone();
-    let disks: Vec<_> = mounted.iter().filter_map(|place| Disk::mount(place, SIZE)).collect();
-    if disks.len() < places.len() {
-        println!("skipped: file systems cannot be mounted here (root can)");
-        return;
-    }
-    let mut small = SmallDisks { group, places };
-    (0..3).for_each(|number| small.group.start(number));
-    small.group.leader().await;
-    let client = small.group.client();
+    let disks: Option<Vec<_>> = places.iter().map(|place| Disk::in_memory(place, SIZE)).collect();
+    let Some(disks) = disks else { return };
+    (0..3).for_each(|number| group.start(number));
+    group.leader().await;
+    let client = group.client();
     let setup = propose([
         put_pool("pods", "10.0.0.0/24"),
         grant("a", "pods", None),
@@ -158,12 +99,12 @@ async fn full_disks_refuse_grants_first_and_stop_no_replica() {
         put_node("node"),
     ]);
     client.propose_repeatedly(setup).await.expect("a group that is formed");
-    let reserve = |number: usize| small.places[number].join("disk-reserve").exists();
+    let reserve = |number: usize| places[number].join("disk-reserve").exists();
     eventually("each has its disk reserve", async || (0..3).all(reserve).then_some(())).await;
 
     // Two of three disks are below the watermark. The leader refuses to grant or move addresses.
     for number in [1, 2] {
-        small.leave(number, WATERMARK - 1);
+        disks[number].leave(WATERMARK - 1);
     }
     let full = ClientError::DiskFull { voters_with_room: 1, quorum: 2 };
     assert_eq!(refused(&client, || grant("c", "pods", Some("10.0.0.10"))).await, full);
@@ -178,29 +119,49 @@ async fn full_disks_refuse_grants_first_and_stop_no_replica() {
 
     // Below a quarter of the watermark every command is refused. On a full disk, a replica removes its disk reserve, so
     // that votes can still be written.
-    (0..3).for_each(|number| small.leave(number, WATERMARK / 4 - 1));
+    (0..3).for_each(|number| disks[number].leave(WATERMARK / 4 - 1));
     eventually("nothing is taken at all", async || client.propose(propose([release("e")])).await.err()).await;
-    (0..3).for_each(|number| small.leave(number, 0));
+    (0..3).for_each(|number| disks[number].leave(0));
     eventually("each removes its disk reserve", async || (!(0..3).any(reserve)).then_some(())).await;
-    let leader = small.group.leader().await;
-    small.group.kill(leader);
-    let next = small.group.leader().await;
+    let leader = group.leader().await;
+    group.kill(leader);
+    let next = group.leader().await;
     assert_ne!(next, leader, "the others elect one with the space of the disk reserve");
-    small.group.start(leader);
+    group.start(leader);
     let read = client.list_addresses(holder("10.0.0.9", false)).await.expect("what reads goes on");
     assert_eq!(read.items, []);
     let still = client.propose(propose([release("a")])).await;
     assert!(matches!(still, Err(ClientError::DiskFull { .. })), "{still:?}");
 
-    (0..3).for_each(|number| small.empty(number));
+    (0..3).for_each(|number| disks[number].empty());
     eventually("it takes again by itself", async || {
         client.propose(propose([grant("c", "pods", Some("10.0.0.10"))])).await.ok()
     })
     .await;
-    assert!((0..3).all(|number| small.group.runs(number)), "no replica ended");
-    small.group.assert_equal_digests().await;
-    drop(small);
+    assert!((0..3).all(|number| group.runs(number)), "no replica ended");
+    group.assert_equal_digests().await;
+    drop(group);
     drop(disks);
+}
+
+/// However much is written, the log's files and the snapshots before the newest two are removed.
+#[tokio::test]
+async fn the_log_and_the_snapshots_stay_bounded() {
+    let _alone = serial().await;
+    let group = Group::formed(1, &["--snapshot-log-bytes", "3MiB", "--snapshot-keep-entries", "0"]).await;
+    let data = &group.replicas[0].data;
+    let first = data.join("log/r-00_000_000_000_000_000_000.wal");
+    assert!(first.exists());
+    let client = group.client().with_timeout(std::time::Duration::from_mins(1));
+    // Each entry has 0.6 MB, and a file of the log has 32 MiB.
+    let mut entries = 0;
+    while first.exists() {
+        client.propose_repeatedly(propose((0..100).map(large_node))).await.expect("a group that is formed");
+        entries += 1;
+        assert!(entries < 500, "the log is not purged");
+    }
+    let snapshots = || std::fs::read_dir(data.join("snapshots")).expect("it is there").count();
+    eventually("two snapshots are kept", async || (snapshots() == 2).then_some(())).await;
 }
 
 /// Opens this many connections from a loopback address to a replica. Returns those that the replica serves.

@@ -73,8 +73,8 @@ async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
     let set = |number: usize, offset: &str| clocks[number].set(offset);
     let mut group = Group::new(3, &[]);
     for (number, clock) in clocks.iter().enumerate() {
-        group.replicas[number].environment =
-            clock.environment().map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let variables = clock.environment().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        group.replicas[number].environment.extend(variables);
         group.start(number);
     }
     let mut leader = group.leader().await;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1::{CheckRequest, GetSettingsRequest, StatusRequest, StatusResponse};
 use holdfast_api::{Access, Client, ClientError};
 
-use crate::fixtures::{Ran, command, run};
+use crate::fixtures::{Ran, SLOW_ELECTIONS, command, run};
 
 /// The port of every replica. Each has a loopback address of its own, so that no outgoing connection takes the port of
 /// a replica that is down.
@@ -80,7 +80,7 @@ impl Group {
                 data: dir.path().join(format!("r{number}")),
                 program: PathBuf::from(env!("CARGO_BIN_EXE_holdfast")),
                 options: options.iter().map(ToString::to_string).collect(),
-                environment: Vec::new(),
+                environment: SLOW_ELECTIONS.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
                 child: None,
                 log: dir.path().join(format!("r{number}.log")),
             })

@@ -1,51 +1,13 @@
 //! A disk that hangs. Writes to it wait, and none fails.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::fs;
 
-use holdfast_api::v1::command::Action;
-use holdfast_api::v1::{LeaderTransferRequest, PutNode};
+use holdfast_api::v1::LeaderTransferRequest;
 
-use super::ask::propose;
+use super::ask::{large_node, propose};
+use super::disk::Disk;
 use super::group::{Group, eventually};
 use super::serial;
-
-/// A file system in a file, which can be made to hang. Dropping it lets it go on and unmounts it.
-struct Hanging {
-    at: PathBuf,
-}
-
-impl Hanging {
-    /// Returns `None` if this process may not mount.
-    fn mount(image: &Path, at: &Path) -> Option<Hanging> {
-        fs::create_dir_all(at).expect("creates");
-        File::create(image).and_then(|file| file.set_len(256 << 20)).expect("there is room");
-        let made = run(Command::new("mkfs.ext4").arg("-q").arg(image));
-        let mounted = made && run(Command::new("mount").args(["-o", "loop"]).arg(image).arg(at));
-        mounted.then(|| Hanging { at: at.to_owned() })
-    }
-
-    fn hang(&self) {
-        assert!(run(Command::new("fsfreeze").arg("--freeze").arg(&self.at)), "it is mounted");
-    }
-
-    fn go_on(&self) {
-        assert!(run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.at)), "it hangs");
-    }
-}
-
-impl Drop for Hanging {
-    fn drop(&mut self) {
-        // These commands may fail, because the disk does not hang or is still in use.
-        run(Command::new("fsfreeze").arg("--unfreeze").arg(&self.at));
-        run(Command::new("umount").arg("--lazy").arg(&self.at));
-    }
-}
-
-fn run(command: &mut Command) -> bool {
-    command.output().is_ok_and(|output| output.status.success())
-}
 
 /// The resident size of a process, in bytes.
 fn resident(pid: u32) -> u64 {
@@ -54,24 +16,13 @@ fn resident(pid: u32) -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// A Node whose labels are almost as large as they may be.
-fn large_node(number: usize) -> Action {
-    let labels = (0..64).map(|label| (format!("example.com/label-{label}"), "x".repeat(60))).collect();
-    let put = PutNode { name: format!("n{number}"), uid: "u".to_owned(), labels, ready: true, ..PutNode::default() };
-    Action::PutNode(put)
-}
-
 /// A follower's disk hangs. The group keeps serving, and the follower's memory stays bounded. The follower catches up
 /// once the disk works again.
 #[tokio::test]
 async fn a_follower_with_a_hung_disk_stays_small() {
     let _alone = serial().await;
-    let image = tempfile::tempdir().expect("a temporary directory");
     let mut group = Group::new(3, &[]);
-    let Some(disk) = Hanging::mount(&image.path().join("disk"), &group.replicas[2].data) else {
-        println!("skipped: file systems cannot be mounted here (root can)");
-        return;
-    };
+    let Some(disk) = Disk::ext4(&group.replicas[2].data, 256 << 20) else { return };
     (0..3).for_each(|number| group.start(number));
     group.leader().await;
     eventually("another one leads", async || {

@@ -9,10 +9,10 @@ use super::ask::{grant, only, propose};
 use super::group::{Group, eventually};
 use super::load::Load;
 use super::{seed, serial};
-use crate::fixtures::{Ran, command, run};
+use crate::fixtures::{Ran, command, holdfast, run};
 
-fn restore(data: &Path, args: &[&str]) -> Ran {
-    run(command().arg("restore").arg("--data-dir").arg(data).args(args))
+fn recover(data: &Path, args: &[&str]) -> Ran {
+    run(command().arg("recover").arg("--data-dir").arg(data).args(args))
 }
 
 /// Adds an empty replica, and gives it a vote.
@@ -48,33 +48,39 @@ async fn a_group_goes_on_with_the_one_replica_that_is_left() {
     load.stop().await;
 
     let data = group.replicas[survivor].data.clone();
-    let shown = restore(&data, &[]).expect(2);
-    for text in [&*before.cluster_id, "r0, r1, r2", "is lost", "--force-new-cluster"] {
+    let shown = recover(&data, &[]).expect(2);
+    for text in [&*before.cluster_id, "r0, r1, r2", "is lost", "--force-new-group"] {
         assert!(shown.err.contains(text), "{text}: {shown:#?}");
     }
     // An interrupted restore may be repeated.
     for millis in [5, 15, 40, 80] {
         let mut restoring = command();
-        restoring.arg("restore").arg("--data-dir").arg(&data).arg("--force-new-cluster");
+        restoring.arg("recover").arg("--data-dir").arg(&data).arg("--force-new-group");
         let mut restoring = restoring.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the binary starts");
         tokio::time::sleep(Duration::from_millis(millis)).await;
         restoring.kill().expect("our own child");
         restoring.wait().expect("our own child");
     }
-    restore(&data, &["--force-new-cluster"]).expect(0);
+    recover(&data, &["--force-new-group"]).expect(0);
     group.start(survivor);
     assert_eq!(group.leader().await, survivor);
     let after = group.status(survivor).await.expect("it runs");
     assert!(after.cluster_id != before.cluster_id && after.id != before.id, "{after:?}");
     assert_eq!(after.members.len(), 1, "{after:?}");
+    assert!(after.applied_index > 1_000_000_000 && after.revision > 1_000_000_000, "{after:?}");
+    let watched = group.holdfast(&["watch", "--after", &before.revision.to_string()]).await;
+    assert_eq!(watched.code, 1, "a client of the former group has to read everything again: {watched:#?}");
 
-    // A former member with its data finds nobody of its group, and cannot be added as it is.
-    group.start(former);
-    eventually("it listens", async || group.status(former).await.ok()).await;
-    let (name, address) = (group.replicas[former].name.clone(), group.replicas[former].address.clone());
-    let refused = group.holdfast(&["member", "add", &name, "--address", &address]).await.expect(1);
-    assert!(refused.err.contains("empty its data directory first"), "{refused:#?}");
-    group.kill(former);
+    // The former members would be a quorum. They end, and do not start again.
+    for numbers in [&[former, lost][..], &[former]] {
+        for number in numbers {
+            group.start(*number);
+        }
+        for number in numbers {
+            assert_eq!(group.ended(*number).await.code(), Some(1));
+            assert!(group.log(*number).contains(&format!("was superseded by group {}", after.cluster_id)));
+        }
+    }
 
     add(&mut group, former).await;
     add(&mut group, lost).await;
@@ -96,15 +102,23 @@ async fn a_group_begins_with_a_snapshot_file() {
     group.quiescent().await;
     let backup = group.replicas[0].data.with_file_name("backup");
     let path = backup.to_str().expect("text").to_owned();
-    group.holdfast(&["snapshot", "--save", &path]).await.expect(0);
-    (0..3).for_each(|number| group.kill(number));
-    let (data, address) = (group.replicas[0].data.clone(), group.replicas[0].address.clone());
-    let from = ["--from", &path, "--name", "r0", "--address", &address];
-    let refused = restore(&data, &from).expect(2);
+    // The last replica saves what it has without a quorum.
+    (0..2).for_each(|number| group.kill(number));
+    let saved = group.holdfast(&["snapshot", "save", &path, "--stale", "-o", "json"]).await.expect(0).json();
+    assert_eq!(saved["digest"], group.status(2).await.expect("it runs").digest);
+    assert_eq!(holdfast(&["snapshot", "inspect", &path, "-o", "json"]).expect(0).json(), saved);
+    let (bytes, cut) = (fs::read(&backup).expect("reads"), format!("{path}-cut"));
+    fs::write(&cut, &bytes[..bytes.len() - 1]).expect("writes");
+    holdfast(&["snapshot", "inspect", &cut]).expect(1);
+
+    let data = group.replicas[0].data.clone();
+    let from = ["--from", &path, "--force-new-group"];
+    let refused = recover(&data, &from).expect(2);
     assert!(refused.err.contains("a snapshot needs an empty directory"), "{refused:#?}");
     fs::remove_dir_all(&data).expect("removes");
-    restore(&data, &from).expect(0);
+    recover(&data, &from).expect(0);
     group.start(0);
+    assert_eq!(group.ended(2).await.code(), Some(1), "a former member that still runs finds the new group");
     group.leader().await;
     add(&mut group, 1).await;
     assert_eq!(group.assert_equal_digests().await.len(), 2);

@@ -1,15 +1,18 @@
 //! Injects faults into real processes and files.
 //!
-//! `HOLDFAST_FAULTS_LONG=1` makes the tests long enough to fill a night. `HOLDFAST_FAULTS_SEED=n` repeats the random
+//! `HOLDFAST_FAULTS_LONG=1` makes the tests long enough to fill a night. `HOLDFAST_SEED=n` repeats the random
 //! choices of a run that printed `n`. It does not repeat the machine's timing.
 
 mod address_model;
+pub(crate) mod archive;
 pub(crate) mod ask;
 mod bad_input;
 mod bounds;
 mod catch_up;
 mod clocks;
 mod damage;
+pub(crate) mod disk;
+mod failed_writes;
 mod fate;
 mod formation;
 pub(crate) mod group;
@@ -24,6 +27,8 @@ mod partition;
 mod proxy;
 mod reads;
 
+pub(crate) use crate::fixtures::seed;
+
 /// Each test that runs a group holds this lock, because elections need the machine to themselves.
 pub(crate) async fn serial() -> tokio::sync::MutexGuard<'static, ()> {
     static ONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -33,14 +38,4 @@ pub(crate) async fn serial() -> tokio::sync::MutexGuard<'static, ()> {
 /// Whether the tests are to fill a night.
 pub(crate) fn long() -> bool {
     std::env::var_os("HOLDFAST_FAULTS_LONG").is_some_and(|value| !value.is_empty() && value != "0")
-}
-
-/// The seed of a test's random choices. It is printed, so that they can be repeated.
-pub(crate) fn seed() -> u64 {
-    let seed = match std::env::var("HOLDFAST_FAULTS_SEED") {
-        Ok(seed) => seed.parse().expect("HOLDFAST_FAULTS_SEED is a number"),
-        Err(_) => rand::random(),
-    };
-    println!("HOLDFAST_FAULTS_SEED={seed}");
-    seed
 }

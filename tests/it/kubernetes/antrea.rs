@@ -79,8 +79,7 @@ struct Writer {
 
 impl Writer {
     fn start(api: &Api, pool: &'static str, name: &'static str, span: Duration) -> JoinHandle<Writer> {
-        let seed = rand::random();
-        eprintln!("writer {name}: seed {seed}");
+        let seed = name.bytes().fold(crate::fixtures::seed(), |seed, byte| seed.rotate_left(8) ^ u64::from(byte));
         let mut writer = Writer {
             api: api.clone(),
             pool,

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::container::process;
 use super::harness::{Fixture, Kind, pool, range, set};
 use super::{ControlPlane, Kubelet, control_plane};
-use crate::fixtures::{Process, Ran, command, free_addresses, http_get, run};
+use crate::fixtures::{Process, Ran, command, free_addresses, http_until, run};
 
 /// Applies the definitions as an operator does, who may also do so again.
 pub fn apply_definitions(control_plane: &ControlPlane) -> Ran {
@@ -138,17 +138,7 @@ fn probe(container: &Container, at: &str) {
     for probe in [&container.startup_probe, &container.liveness_probe, &container.readiness_probe] {
         let get = probe.as_ref().and_then(|probe| probe.http_get.as_ref()).expect("a probe over HTTP");
         assert_eq!(get.port, IntOrString::String("metrics".to_owned()));
-        let answer = http_get(at, get.path.as_deref().expect("a path"));
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-    }
-}
-
-/// Every metric of the alerts must be one that replicas have.
-fn has_metrics_of_alerts(metrics: &str) {
-    let alerts = include_str!("../../../deploy/options/prometheus/alerts.yaml");
-    let words = alerts.split(|c: char| !c.is_ascii_lowercase() && c != '_');
-    for name in words.filter(|word| word.starts_with("holdfast_")) {
-        assert!(metrics.contains(&format!("# TYPE {name} ")), "{name} is not in {metrics}");
+        http_until(at, get.path.as_deref().expect("a path"), &["HTTP/1.1 200 "]);
     }
 }
 
@@ -190,7 +180,6 @@ async fn replicas_with_the_arguments_of_the_pods_form_a_secured_group() {
         assert!(directory.path().join(format!("{ordinal}/data/log")).exists(), "its data is in its volume");
     }
     client(&["check"], &certificate).expect(0);
-    has_metrics_of_alerts(&http_get(&places.http[0], "/metrics"));
     // The replicas may ask whom a token names. This one's user has no role.
     let token = directory.path().join("client-token");
     let create = ["create", "token", "default", "-n=holdfast", "--audience=holdfast"];

@@ -56,14 +56,14 @@ impl Fixture {
     }
 
     /// Gives an existing Pod this address.
-    async fn runs_with(&self, namespace: &str, pod: &str, address: &str) {
+    pub(super) async fn runs_with(&self, namespace: &str, pod: &str, address: &str) {
         self.api.until(Kind::Pod, namespace, pod, "a Pod", |pod| pod.is_some()).await;
         let status = json!({"phase": "Running", "podIP": address, "podIPs": [{"ip": address}]});
         self.api.patch_status(Kind::Pod, namespace, pod, "kubelet", &json!({"status": status})).await;
     }
 
     /// Creates a Pod of no StatefulSet that runs with this address.
-    async fn loose(&self, namespace: &str, name: &str, address: &str) {
+    pub(super) async fn loose(&self, namespace: &str, name: &str, address: &str) {
         let metadata = json!({"namespace": namespace, "name": name, "annotations": {"ipam.antrea.io/ippools": "pods"}});
         let pod = json!({"metadata": metadata, "spec": {"containers": [{"name": "only", "image": "none"}]}});
         self.api.create(Kind::Pod, &pod).await;
@@ -489,11 +489,11 @@ async fn tells_what_nobody_has(harness: &mut Harness, addresses: [&str; 3], conf
         );
     }
     let in_text = |harness: &Harness| {
-        let text = harness.group.holdfast(&["status"]).expect(0).out;
-        let line = |(object, why): &(String, String)| format!("  passed over on the first start: {object}: {why}");
+        let text = harness.group.holdfast(&["status", "--all"]).expect(0).out;
+        let line = |(object, why): &(String, String)| format!("  passed over in the adoption: {object}: {why}");
         let count = |wanted: &String| text.lines().filter(|line| *line == wanted.as_str()).count();
         assert!(listed.iter().all(|it| count(&line(it)) == 1), "{text}");
-        let conflict = |conflict: &String| format!("  conflict on the first start: {conflict}");
+        let conflict = |conflict: &String| format!("  conflict in the adoption: {conflict}");
         assert!(conflicts_listed.iter().all(|it| count(&conflict(it)) == 1), "{text}");
     };
     in_text(harness);

@@ -30,9 +30,8 @@ struct History {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_histories_end_as_a_naive_reading_requires() {
-    let seed = number("HOLDFAST_SEED").unwrap_or_else(rand::random);
+    let seed = crate::fixtures::seed();
     let steps = number("HOLDFAST_STEPS").map_or(STEPS, |steps| u32::try_from(steps).expect("a number"));
-    println!("HOLDFAST_SEED={seed} repeats this history");
     let Some(harness) = Harness::start().await else { return };
     let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
     let namespaces = vec![harness.namespace("plain").await, harness.namespace("pooled").await];
@@ -55,15 +54,17 @@ async fn random_histories_end_as_a_naive_reading_requires() {
             history.harness.group.start_replica(leader);
         }
     }
-    history.harness.quiescent().await;
+    history.rest(seed, steps).await;
     history.harness.end().await;
 }
 
 impl History {
     async fn rest(&self, seed: u64, step: u32) {
         let began = Instant::now();
-        let rest = tokio::time::timeout(PATIENCE * 2, self.harness.quiescent()).await;
-        assert!(rest.is_ok(), "HOLDFAST_SEED={seed}: no rest after step {step}");
+        let rest = tokio::time::timeout(PATIENCE * 2, self.harness.try_quiescent()).await;
+        if let Err(report) = rest.unwrap_or_else(|_| Err("the objects cannot be read".to_owned())) {
+            panic!("it does not become quiescent: {report}\nafter step {step} of HOLDFAST_SEED={seed}");
+        }
         self.harness.check().await;
         println!("at rest {:?} after step {step}", began.elapsed());
     }

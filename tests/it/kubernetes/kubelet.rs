@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::{Binding, Namespace, ObjectReference, Pod};
 use kube::api::{DeleteParams, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams, Preconditions};
+use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
@@ -55,11 +56,7 @@ impl Kubelet {
                 .applied_objects()
                 .map_ok(|pod| Seen::Pod(Box::new(pod)))
                 .boxed();
-            let pools = watcher(pools, config())
-                .default_backoff()
-                .applied_objects()
-                .map_ok(|pool| Seen::Pool(Box::new(pool)))
-                .boxed();
+            let pools = watcher(pools, config()).default_backoff().map_ok(|event| Seen::Pool(Box::new(event))).boxed();
             let mut seen = futures::stream::select(pods, pools);
             while let Some(seen) = seen.next().await {
                 match seen {
@@ -69,7 +66,12 @@ impl Kubelet {
                         node.tend(*pod).await;
                     }
                     Ok(Seen::Pod(_)) => {}
-                    Ok(Seen::Pool(pool)) => node.read(&pool).await,
+                    Ok(Seen::Pool(event)) => match *event {
+                        Event::Apply(pool) | Event::InitApply(pool) => node.read(&pool).await,
+                        Event::Delete(pool) => drop(node.pools.remove(&pool.name_any())),
+                        Event::Init => node.pools.clear(),
+                        Event::InitDone => {}
+                    },
                     // The watcher lists again by itself.
                     Err(error) => eprintln!("kubelet: {error}"),
                 }
@@ -86,7 +88,7 @@ impl Drop for Kubelet {
 
 enum Seen {
     Pod(Box<Pod>),
-    Pool(Box<DynamicObject>),
+    Pool(Box<Event<DynamicObject>>),
 }
 
 /// An entry of a pool: the namespace and name of the ordinal's Pod, and the address.
@@ -152,7 +154,7 @@ impl Tending {
             });
             if !addresses.is_empty() {
                 self.waiting.remove(&key);
-                accept(run(&Api::namespaced(self.client.clone(), &key.0), &key.1, &addresses).await);
+                accept(run(&Api::namespaced(self.client.clone(), &key.0), &pod, &addresses).await);
             }
         }
     }
@@ -184,7 +186,7 @@ impl Tending {
 
 fn accept(done: Result<(), kube::Error>) {
     match done {
-        // The Pod was bound or deleted meanwhile. The watch will show it.
+        // The Pod was changed or deleted meanwhile. The watch will show it.
         Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {}
         // The API server is away. Once it is back, the watcher shows the Pod again.
         Err(error @ (kube::Error::HyperError(_) | kube::Error::Service(_))) => eprintln!("kubelet: {error}"),
@@ -200,13 +202,14 @@ async fn bind(pods: &Api<Pod>, name: &str) -> Result<(), kube::Error> {
     Ok(())
 }
 
-async fn run(pods: &Api<Pod>, name: &str, addresses: &[IpAddr]) -> Result<(), kube::Error> {
+async fn run(pods: &Api<Pod>, pod: &Pod, addresses: &[IpAddr]) -> Result<(), kube::Error> {
     let all: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
-    let status = json!({"status": {
+    // Another Pod, with other pools, may have the name by now.
+    let status = json!({"metadata": {"resourceVersion": pod.resource_version()}, "status": {
         "phase": "Running",
         "podIP": addresses[0],
         "podIPs": all,
         "conditions": [{"type": "Ready", "status": "True"}],
     }});
-    pods.patch_status(name, &PatchParams::default(), &Patch::Merge(status)).await.map(drop)
+    pods.patch_status(&pod.name_any(), &PatchParams::default(), &Patch::Merge(status)).await.map(drop)
 }

@@ -30,6 +30,7 @@ pub mod programs;
 mod proofs;
 mod refused_specs;
 mod reservations;
+mod restored;
 mod rights;
 pub mod server;
 mod shown_reservations;

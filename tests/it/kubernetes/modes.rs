@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::base::apply_definitions;
 use super::harness::{Fixture, Harness, Kind, Rows, egress, external_pool, node, pool, range, set};
-use crate::fixtures::{Process, command, free_addresses, http_get, run};
+use crate::fixtures::{Process, command, free_addresses, http_until, run};
 
 /// The time so many minutes ago, as Kubernetes writes it.
 pub fn ago(minutes: i64) -> String {
@@ -60,8 +60,8 @@ impl Alone {
     fn waits(&self, fixture: &Fixture, mode: &str) -> (Process, String) {
         let mut process = self.serve(fixture, mode);
         let said = process.line(|line| line.contains("the bridge does nothing until"));
-        let ready = http_get(&self.health, "/readyz?verbose");
-        assert!(ready.starts_with("HTTP/1.1 200 ") && ready.contains("[i] kubernetes: unfit since "), "{ready}");
+        let said_there = ["HTTP/1.1 200 ", "[!] mirror-synced: ", "[i] kubernetes: unfit since "];
+        http_until(&self.health, "/readyz?verbose", &said_there);
         let client = |args: &[&str]| run(command().args(args).args(["--endpoints", &self.address])).expect(0).out;
         let status = client(&["status"]);
         assert!(status.contains("unfit since"), "{status}");

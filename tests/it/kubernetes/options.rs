@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -9,7 +10,7 @@ use tempfile::TempDir;
 use super::base::applied_versions;
 use super::programs::helm;
 use super::{control_plane, whole_control_plane};
-use crate::fixtures::run;
+use crate::fixtures::{holdfast, run};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const MODES: [&str; 3] = ["deploy", "deploy/antrea", "deploy/agent"];
@@ -22,7 +23,8 @@ const DEFINITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/kuberne
 fn kustomization(mode: &str, option: &str, namespace: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     std::os::unix::fs::symlink(ROOT, directory.path().join("holdfast")).expect("a link");
-    let has_own = mode == "deploy/agent" && ["five-replicas", "development"].contains(&option);
+    let has_own =
+        ["deploy/agent", "deploy/gateway"].contains(&mode) && ["five-replicas", "development"].contains(&option);
     let prefix = if has_own { "agent-" } else { "" };
     let text = json!({
         "resources": [format!("holdfast/{mode}")],
@@ -56,6 +58,9 @@ fn every_option_applies_with_every_mode_and_again_without_a_change() {
             control_plane.kubectl(&["delete", "namespace", &namespace, "--wait=false"]).expect(0);
         }
     }
+    let gateway = kustomization("deploy/gateway", "development", "gateway");
+    control_plane.kubectl(&["apply", "--server-side", "--validate=strict", "-k", text(gateway.path())]).expect(0);
+    control_plane.kubectl(&["delete", "namespace", "gateway", "--wait=false"]).expect(0);
     control_plane.kubectl(&["delete", "-f", DEFINITIONS]).expect(0);
     control_plane.kubectl(&["apply", "--server-side", "-k", &format!("{ROOT}/deploy")]).expect(0);
 }
@@ -68,12 +73,16 @@ fn objects(manifest: &str) -> BTreeMap<(String, String), Value> {
     keyed.filter(|((kind, _), _)| kind != "Namespace").collect()
 }
 
-fn by_helm(namespace: &str, values: &[&str]) -> BTreeMap<(String, String), Value> {
+fn template(namespace: &str) -> Command {
     let mut helm = helm().expect("it is built");
     helm.args(["template", "holdfast", &format!("{ROOT}/deploy/chart"), "--namespace", namespace]);
     // Otherwise it is that of an old cluster.
     helm.args(["--kube-version", "1.36.0"]);
-    objects(&run(helm.args(values)).expect(0).out)
+    helm
+}
+
+fn by_helm(namespace: &str, values: &[&str]) -> BTreeMap<(String, String), Value> {
+    objects(&run(template(namespace).args(values)).expect(0).out)
 }
 
 #[test]
@@ -114,4 +123,33 @@ fn the_chart_has_agents_for_second_networks_with_their_own_values() {
     let pod = &agents["spec"]["template"]["spec"];
     assert!(pod["nodeSelector"]["disk"].is_null(), "every Node needs an agent");
     assert!(pod["volumes"].as_array().expect("a list").iter().any(|it| it["hostPath"]["path"] == "/cni"), "{pod}");
+}
+
+#[test]
+fn the_chart_makes_the_same_gateway_and_refuses_it_beside_antrea() {
+    const GATEWAY: &str = "--set=agent.enabled=true,agent.egressGateway=true,hostNetwork=true";
+    let Some(control_plane) = control_plane() else { return };
+    for (mode, option, values) in [
+        ("deploy/agent", "egress-gateway", "--set=agent.ipam=true"),
+        ("deploy/gateway", "five-replicas", "--set=agent.ipam=false,replicas=5"),
+    ] {
+        let own = kustomization(mode, option, "holdfast");
+        let by_kustomize = objects(&control_plane.kubectl(&["kustomize", text(own.path())]).expect(0).out);
+        assert_eq!(by_helm("holdfast", &[GATEWAY, values]), by_kustomize, "{mode} {option}");
+    }
+
+    let made = by_helm("holdfast", &[GATEWAY, "--set=agent.ipam=false,agent.options.HOLDFAST_UNKNOWN_PODS=drop"]);
+    let agents = made[&("DaemonSet".to_owned(), "holdfast-agent".to_owned())].to_string();
+    for absent in ["--install", "holdfast-networks", "HOLDFAST_NETWORKS"] {
+        assert!(!agents.contains(absent), "{absent} is in {agents}");
+    }
+    let help = holdfast(&["agent", "--help"]).expect(0).out;
+    for variable in ["HOLDFAST_AGENT_GATEWAY", "HOLDFAST_UNKNOWN_PODS"] {
+        assert!(agents.contains(variable) && help.contains(variable), "{variable}");
+    }
+
+    for (value, needed) in [("--set=mode=antrea", "the mode standalone"), ("--set=agent.enabled=false", "agents")] {
+        let refused = run(template("holdfast").args([GATEWAY, value])).expect(1).err;
+        assert!(refused.contains(&format!("agent.egressGateway needs {needed}")), "{refused}");
+    }
 }

@@ -1,17 +1,20 @@
-//! The programs of a control plane. They are those of `KUBEBUILDER_ASSETS`, or one program that is built from
-//! `tests/controlplane`. Helm is built, too.
+//! The programs of a control plane, and Helm. They are those of `KUBEBUILDER_ASSETS`, or else conda-forge's, or else
+//! they are built from source.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 /// The environment variable that names a directory with etcd, kube-apiserver, kube-controller-manager and kubectl.
 const ASSETS: &str = "KUBEBUILDER_ASSETS";
 /// The environment variable that turns off the tests which need a control plane.
 pub const SWITCH: &str = "HOLDFAST_TEST_KUBERNETES";
+/// The environment variable that has the programs built even if conda-forge's can be had.
+const FROM_SOURCE: &str = "HOLDFAST_TEST_FROM_SOURCE";
 
-/// The version of Helm.
+/// The version of Helm that is built.
 const HELM: &str = "v3.22.0";
 
 /// kubectl works only with a server that has a version.
@@ -42,19 +45,24 @@ impl Programs {
             }
             return Ok(Programs::Assets(directory));
         }
-        build().map(Programs::Built)
+        Programs::all()
     }
 
-    /// Builds the programs even if there are others, and a directory with all that a Node runs.
+    /// Programs that include the scheduler, the DNS server, the kubelet and kube-proxy.
+    fn all() -> Result<Programs, String> {
+        prebuilt().map_or_else(|| build().map(Programs::Built), |directory| Ok(Programs::Assets(directory)))
+    }
+
+    /// The programs of a whole cluster, which `KUBEBUILDER_ASSETS` lacks, and a directory with all that a Node runs.
     pub fn with_nodes() -> Result<(Programs, PathBuf), String> {
-        let control_plane = build()?;
-        let name = format!("{}-node", control_plane.file_name().expect("has a name").display());
-        let of_node = once(&kept().join(name), |directory| {
-            let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/programs"));
-            script.arg(&control_plane).arg(directory);
+        let programs = Programs::all()?;
+        let parts = ["kubelet", "kube-proxy"].map(|part| programs.command(part).get_program().to_owned());
+        let of_node = once(&kept().join(format!("node-{}", key("../cluster/programs", &parts))), |directory| {
+            let mut script = Command::new(source().join("../cluster/programs"));
+            script.args(&parts).arg(directory);
             script
         })?;
-        Ok((Programs::Built(control_plane), of_node))
+        Ok((programs, of_node))
     }
 
     /// The command that runs one of them.
@@ -75,18 +83,41 @@ pub fn kept() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("lies in the target directory").join("control-plane")
 }
 
+fn source() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/controlplane")
+}
+
+/// The directory with conda-forge's programs, which are fetched at the first call. `None` if they must be built.
+fn prebuilt() -> Option<PathBuf> {
+    static FETCHED: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let fetch = || {
+        if std::env::var_os(FROM_SOURCE).is_some() || Command::new("micromamba").arg("--version").output().is_err() {
+            return None;
+        }
+        let fetched = once(&kept().join(format!("prebuilt-{}", key("prebuilt", ""))), |directory| {
+            let mut script = Command::new(source().join("prebuilt"));
+            script.arg(directory);
+            script
+        });
+        fetched.inspect_err(|why| eprintln!("the programs are built from source, because {why}")).ok()
+    };
+    FETCHED.get_or_init(fetch).clone()
+}
+
 fn build() -> Result<PathBuf, String> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/controlplane");
-    once(&kept().join(format!("{:016x}", key(&source))), |program| {
+    once(&kept().join(key("main.go", LINKER_FLAGS)), |program| {
         let mut go = Command::new("go");
         go.args(["build", "-ldflags", LINKER_FLAGS, "-o"]).arg(program).arg(".");
-        go.current_dir(&source);
+        go.current_dir(source());
         go
     })
 }
 
-/// The command that runs Helm, which is built at the first call.
+/// The command that runs Helm, which is fetched or built at the first call.
 pub fn helm() -> Result<Command, String> {
+    if let Some(directory) = prebuilt() {
+        return Ok(Command::new(directory.join("helm")));
+    }
     // Helm needs newer libraries of Kubernetes than the control plane, so it is no part of that program.
     let directory = once(&kept().join(format!("helm-{HELM}")), |directory| {
         let mut go = Command::new("go");
@@ -125,12 +156,12 @@ pub fn once(built: &Path, go: impl FnOnce(&Path) -> Command) -> Result<PathBuf, 
     Ok(built.to_owned())
 }
 
-/// Differs for sources that lead to different programs.
-fn key(source: &Path) -> u64 {
+/// Differs if the Go modules, a file in [`source`] or the arguments of its build differ.
+fn key(file: &str, arguments: impl Hash) -> String {
     let mut hasher = DefaultHasher::new();
-    for file in ["go.mod", "go.sum", "main.go", "../cluster/programs"] {
-        fs::read(source.join(file)).expect("the program's source is there").hash(&mut hasher);
+    for file in ["go.mod", "go.sum", file] {
+        fs::read(source().join(file)).expect("the program's source is there").hash(&mut hasher);
     }
-    LINKER_FLAGS.hash(&mut hasher);
-    hasher.finish()
+    arguments.hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
 }

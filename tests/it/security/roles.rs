@@ -153,7 +153,7 @@ fn every_call_of_an_admin_is_audited_even_if_it_fails() {
         let words = ["user", "call", "result"].map(|field| line[field].as_str().expect("text"));
         (words.join(" "), line["index"].is_u64())
     };
-    assert_eq!(audited(&mut secured, &["snapshot"]), ("admin Snapshot done".to_owned(), true));
+    assert_eq!(audited(&mut secured, &["snapshot", "take"]), ("admin Snapshot done".to_owned(), true));
     assert_eq!(audited(&mut secured, &["member", "remove", "x"]), ("admin MemberRemove refused".to_owned(), false));
     assert_eq!(audited(&mut secured, &["member", "remove", "c"]), ("admin MemberRemove done".to_owned(), true));
     secured.group.kill(1);

@@ -7,9 +7,9 @@ use std::sync::OnceLock;
 use holdfast_api::raft::v1 as pb;
 use holdfast_api::raft::v1::peer_client::PeerClient;
 use holdfast_api::v1::{LeaderTransferRequest, PutSettings, Settings, command};
-use holdfast_statemachine::attachment::{AttachmentId, Detach};
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::rules::Rules;
+use holdfast_statemachine::session::PutSessions;
 use holdfast_statemachine::{Action, Outcome, Rejection, Source};
 use rustix::process::Signal;
 use serde::Serialize;
@@ -163,7 +163,7 @@ impl Mixed {
     pub(crate) async fn remark(&self) -> Result<Outcome, Rejection> {
         // This build has no such command, but it can write its bytes. Variants are numbered, and this one comes after
         // the last.
-        let last = Action::Detach(Detach { id: AttachmentId::default(), boot: "".into() });
+        let last = Action::PutSessions(PutSessions::default());
         let last = codec::encode(Kind::PeerRequest, &last).expect("it is short");
         let number = last[codec::HEADER_BYTES..].first_chunk().expect("a variant has four bytes");
         let remark = (u32::from_le_bytes(*number) + 1, "rules 2 are there");

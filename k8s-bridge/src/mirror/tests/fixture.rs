@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_statemachine::Action;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::events::{self, Recorder};
 use crate::feedback::Feedback;
+use crate::gateway::{Findings, GatewayView};
 use crate::in_memory::{Api, InMemory, Made};
 use crate::key::Key;
 use crate::lane::Lane;
@@ -30,6 +31,7 @@ pub struct Fixture {
     pub ledger: InMemory,
     pub queues: Arc<WorkQueues>,
     pub feedback: Arc<Feedback>,
+    pub gateway: Arc<GatewayView>,
     /// Bytes of status a second.
     pub status_rate: u64,
     objects: Arc<Objects>,
@@ -52,10 +54,25 @@ impl Fixture {
         let feedback = Arc::new(Feedback::new(recorder, report));
         let term_ledger = TermLedger::new(ledger.clone(), 1, CLUSTER);
         let (queues, made, status_rate) = (Arc::default(), api.made(), 512 << 10);
-        Fixture { api, ledger, queues, feedback, status_rate, objects, term_ledger, made, tasks }
+        let gateway = Arc::default();
+        Fixture { api, ledger, queues, feedback, gateway, status_rate, objects, term_ledger, made, tasks }
     }
 
     pub fn start(&mut self) {
+        self.start_mirror(None);
+    }
+
+    /// Ends what runs, and starts the mirror of this term in a group whose agents realise Egresses.
+    pub fn start_with_gateway(&mut self, term: u64) -> Arc<Findings> {
+        self.tasks.abort_all();
+        self.term_ledger = TermLedger::new(self.ledger.clone(), term, CLUSTER);
+        let findings = Arc::new(Findings::new(self.objects.clone(), self.queues.clone()));
+        self.tasks.spawn(findings.clone().follow(self.gateway.clone(), term));
+        self.start_mirror(Some(&findings));
+        findings
+    }
+
+    fn start_mirror(&mut self, findings: Option<&Arc<Findings>>) {
         let (objects, queues, feedback) = (&self.objects, &self.queues, &self.feedback);
         let ledger = self.term_ledger.clone();
         let feed = Feed::new(ledger.clone(), objects.clone(), queues.clone(), feedback.clone());
@@ -63,7 +80,7 @@ impl Fixture {
         let context = Arc::new(Context::new(context.0, context.1, context.2, self.status_rate));
         self.tasks.spawn(feed.run());
         for lane in Lane::ALL {
-            let strategy = Standalone::new(ledger.clone());
+            let strategy = Standalone::new(ledger.clone(), findings.cloned());
             let writers = Writers::new(lane, strategy, context.clone());
             self.tasks.spawn(writers.run());
         }
@@ -147,9 +164,25 @@ pub fn writes(made: &[Made]) -> Vec<String> {
     of_objects.map(|made| format!("{} {} {}", made.method, made.path, made.code)).collect()
 }
 
+/// The ExternalIPPool `p`.
+pub fn pool() -> Value {
+    json!({
+        "metadata": {"name": "p", "uid": "pool-1", "generation": 1},
+        "spec": {"ipRanges": [{"start": "1.1.1.2", "end": "1.1.1.9"}], "nodeSelector": {}},
+    })
+}
+
+/// An Egress of that pool.
+pub fn egress(name: &str) -> Value {
+    json!({
+        "metadata": {"name": name, "uid": format!("egress-{name}"), "generation": 1},
+        "spec": {"appliedTo": {}, "externalIPPool": "p"},
+    })
+}
+
 /// A Node that can carry addresses.
 pub fn node(name: &str) -> Action {
-    let node = serde_json::json!({
+    let node = json!({
         "metadata": {"name": name, "uid": name},
         "status": {"conditions": [{"type": "Ready", "status": "True"}]},
     });

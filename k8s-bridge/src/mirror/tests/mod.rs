@@ -1,6 +1,7 @@
 //! The mirror between a ledger and an API server, both in memory.
 
 mod fixture;
+mod gateway;
 mod status_rate;
 
 use http::Method;
@@ -11,21 +12,7 @@ use crate::key::Key;
 use crate::objects::{FIELD_MANAGER, Kind};
 use crate::reasons::ConditionReason;
 use crate::status::Refusal;
-use fixture::{Fixture, node, writes};
-
-fn pool() -> Value {
-    json!({
-        "metadata": {"name": "p", "uid": "pool-1", "generation": 1},
-        "spec": {"ipRanges": [{"start": "1.1.1.2", "end": "1.1.1.9"}], "nodeSelector": {}},
-    })
-}
-
-fn egress(name: &str) -> Value {
-    json!({
-        "metadata": {"name": name, "uid": format!("egress-{name}"), "generation": 1},
-        "spec": {"appliedTo": {}, "externalIPPool": "p"},
-    })
-}
+use fixture::{Fixture, egress, node, pool, writes};
 
 /// A pool, a Node and an Egress whose objects show everything that the ledger says.
 async fn quiescent() -> Fixture {

@@ -24,6 +24,7 @@ use crate::row::{
     NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
 };
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
+use crate::session::{Liveness, Session};
 use crate::settings::Settings;
 use crate::{Family, Millis, Name, Revision, Tables, pool_spec};
 
@@ -130,6 +131,8 @@ impl Derive for Settings {
         scheduler.set_unready_share(settings.unready_share);
         if scheduler.policy() != settings.policy {
             scheduler.set_policy(settings.policy);
+            // R22.12
+            derived.follow_nodes(tables);
         }
     }
 }
@@ -436,17 +439,21 @@ impl Derive for NodeRow {
             derived.look_at_lost(tables, address);
         }
         match new {
-            Some(row) => {
-                let input = NodeInput {
-                    labels: row.labels.clone(),
-                    ready: row.ready,
-                    drained: row.drained,
-                    capacity: row.capacity,
-                };
-                derived.scheduler.put_node(name, input);
-            }
+            Some(_) => derived.follow_node(tables, name),
             None => derived.scheduler.remove_node(name),
         }
+    }
+}
+
+impl Derive for Liveness {
+    fn derive(derived: &mut Derived, tables: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {
+        derived.follow_nodes(tables);
+    }
+}
+
+impl Derive for Session {
+    fn derive(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
+        derived.follow_node(tables, node);
     }
 }
 
@@ -532,6 +539,19 @@ impl Derived {
             last: block.last,
             want,
         })
+    }
+
+    /// Tells the scheduler of a Node, if it is declared.
+    fn follow_node(&mut self, tables: &Tables, name: &Name) {
+        let Some((row, life)) = tables.nodes().get(name).zip(tables.life(name)) else { return };
+        let input = NodeInput { labels: row.labels.clone(), life, drained: row.drained, capacity: row.capacity };
+        self.scheduler.put_node(name, input);
+    }
+
+    fn follow_nodes(&mut self, tables: &Tables) {
+        for name in tables.nodes().keys() {
+            self.follow_node(tables, name);
+        }
     }
 
     /// Tells the scheduler of an address that an Egress holds, or no longer holds.

@@ -6,6 +6,7 @@ use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, Confli
 use holdfast_statemachine::command::{Grant, Owner, PodOwner, PutEgress, Retention, StatefulSetId};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{AdoptionRow, Holder, OrdinalRow, Policy, ReservationRow, Stamp};
+use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Action, Event, Family, Name, Outcome, PoolId, Rejection, Source, Waiting};
 
 use super::outcome::malformed;
@@ -55,7 +56,7 @@ impl Model {
             return Err(Rejection::NotAdopted);
         }
         let out_of_turn = match action {
-            Action::Adopt(Adopt::Held(_)) => !self.adopting(),
+            Action::Adopt(Adopt::Held(_) | Adopt::Revoke(_)) => !self.adopting(),
             Action::Adopt(Adopt::End) => self.adoption.is_none(),
             _ => false,
         };
@@ -75,6 +76,7 @@ impl Model {
             Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
                 Some("holdfast-ipam")
             }
+            Action::PutSessions(_) => Some("the Egress gateway"),
             _ => None,
         };
         match what {
@@ -89,6 +91,7 @@ impl Model {
         match adopt {
             Adopt::Begin { mode } => self.begin(*mode),
             Adopt::Held(items) => self.adopt_items(source, items),
+            Adopt::Revoke(used) => self.revoke(used),
             Adopt::End => {
                 if self.adopting() {
                     let row = self.adoption.as_mut().expect("it was begun");
@@ -118,11 +121,16 @@ impl Model {
         self.adoption = Some(AdoptionRow {
             mode,
             complete: false,
+            restored: false,
             conflicts: Vec::new(),
             conflicts_total: 0,
             others: std::collections::BTreeSet::new(),
             stamp: Stamp::default(),
         });
+        if mode == Mode::Antrea {
+            // R22.7
+            self.set_liveness(Liveness::Kubelet);
+        }
         self.emit(Event::AdoptionBegun { mode });
         if mode == Mode::Antrea && self.settings().policy != Policy::ConsistentHash {
             self.change_settings(holdfast_statemachine::row::Settings {
@@ -171,6 +179,34 @@ impl Model {
                     self.place_as_told(&put.name, *address, node);
                 }
             }
+        }
+        Ok(Outcome { notes, ..Outcome::default() })
+    }
+
+    /// R16.38 to R16.40
+    fn revoke(&mut self, used: &[(IpAddr, Holder)]) -> Verdict {
+        if used.len() > 256 {
+            return Err(malformed("revoke"));
+        }
+        let mut notes = Vec::new();
+        for (address, claimed_by) in used.iter().cloned() {
+            if let Some(row) = self.grants.get(&address).filter(|row| self.gives(&row.pool, address)).cloned() {
+                match &row.holder {
+                    Holder::Egress { name } => self.remove_egress(name),
+                    _ => self.free(address),
+                }
+                if let Holder::Ordinal { id, .. } = &row.holder {
+                    if self.spec(id).is_some() {
+                        self.record_waiting(id, vec![Waiting::NotAdopted]);
+                    }
+                    self.end_if_empty(id);
+                }
+                let why = ConflictReason::Revoked { from: row.holder };
+                let conflict = Conflict { address, pool: row.pool, claimed_by, why };
+                self.record_conflict(&conflict);
+                notes.push(Note::Conflict(conflict));
+            }
+            self.cooling.retain(|cools, row| *cools != address || row.until.is_none());
         }
         Ok(Outcome { notes, ..Outcome::default() })
     }

@@ -238,7 +238,7 @@ impl Model {
     }
 
     /// R10.18, R15.3
-    fn remove_egress(&mut self, name: &Name) {
+    pub(super) fn remove_egress(&mut self, name: &Name) {
         let row = self.egresses.remove(name).expect("it is there");
         self.rests.remove(name);
         self.emit(Event::Deleted(ObjectId::Egress(name.clone())));

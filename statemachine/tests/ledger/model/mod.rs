@@ -17,6 +17,7 @@ mod plan;
 mod pool;
 mod reservation;
 mod search;
+mod session;
 mod tenants;
 mod usable;
 
@@ -31,6 +32,7 @@ use holdfast_statemachine::row::{
     AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, Holder, LostRow, NodeRow, OrdinalRow,
     PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow, Settings, Stamp,
 };
+use holdfast_statemachine::session::{Liveness, Session};
 use holdfast_statemachine::{
     Action, Cause, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, Rejection, Row, Source,
 };
@@ -64,6 +66,9 @@ pub struct Model {
     lost: BTreeMap<IpAddr, LostRow>,
     agents: BTreeMap<Name, AgentRow>,
     attachments: BTreeMap<AttachmentId, AttachmentRow>,
+    /// `None` until it is changed: R22.3.
+    liveness: Option<Liveness>,
+    sessions: BTreeMap<Name, Session>,
     /// The log index of the entry being applied.
     index: u64,
     changes: Vec<Change>,
@@ -120,6 +125,8 @@ impl Machine for Model {
         rows.extend(self.lost.iter().map(|(k, r)| (Key::Lost(*k), Row::Lost(r.clone()))));
         rows.extend(self.agents.iter().map(|(k, r)| (Key::Agent(k.clone()), Row::Agent(r.clone()))));
         rows.extend(self.attachments.iter().map(|(k, r)| (Key::Attachment(k.clone()), Row::Attachment(r.clone()))));
+        rows.extend(self.liveness.map(|r| (Key::Liveness(()), Row::Liveness(r))));
+        rows.extend(self.sessions.iter().map(|(k, r)| (Key::Session(k.clone()), Row::Session(r.clone()))));
         rows
     }
 
@@ -163,6 +170,8 @@ impl Model {
                 (Key::Lost(key), Row::Lost(row)) => drop(model.lost.insert(key, row)),
                 (Key::Agent(key), Row::Agent(row)) => drop(model.agents.insert(key, row)),
                 (Key::Attachment(key), Row::Attachment(row)) => drop(model.attachments.insert(key, row)),
+                (Key::Liveness(()), Row::Liveness(row)) => model.liveness = Some(row),
+                (Key::Session(key), Row::Session(row)) => drop(model.sessions.insert(key, row)),
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
         }
@@ -255,6 +264,7 @@ impl Model {
             Action::DeleteAgent(delete) => self.delete_agent(delete),
             Action::Attach(attach) => self.attach(source, attach),
             Action::Detach(detach) => self.detach(detach),
+            Action::PutSessions(put) => self.put_sessions(put),
         }
     }
 
@@ -331,6 +341,10 @@ impl Model {
             | Event::Rules { .. }
             | Event::PodLost { .. }
             | Event::AgentRemoved { .. }
+            | Event::Liveness(_)
+            | Event::SessionBegun { .. }
+            | Event::SessionChanged { .. }
+            | Event::SessionEnded { .. }
             | Event::Detached { .. } => {}
         }
     }

@@ -280,7 +280,11 @@ impl Model {
                     continue;
                 }
                 let at = self.where_all_are();
-                let open = self.open_nodes(&at, address, &egress, &pool);
+                let mut open = self.open_nodes(&at, address, &egress, &pool);
+                // Its own Node counts as another even if it is not eligible.
+                let siblings = self.placements.iter().filter(|(other, row)| **other != address && row.egress == egress);
+                let theirs: Vec<&Name> = siblings.map(|(_, row)| &row.node).collect();
+                open.retain(|to| theirs.contains(&&node) || !theirs.contains(&to));
                 let load = |node: &Name| at.values().filter(|other| *other == node).count();
                 let emptiest = open.into_iter().min_by_key(|node| load(node));
                 if let Some(to) = emptiest.filter(|to| load(to) + 2 <= carried) {

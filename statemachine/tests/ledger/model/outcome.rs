@@ -67,6 +67,7 @@ pub fn cause(command: &Command) -> Cause {
         Action::Unpin(unpin) => ("Unpin", unpin.egress.clone()),
         Action::Rebalance(_) => ("Rebalance", none),
         Action::PutSettings(_) => ("PutSettings", none),
+        Action::PutSessions(_) => ("PutSessions", none),
         Action::Sweep(_) => ("Sweep", none),
         Action::Observe(observe) => ("Observe", observe.pool.clone()),
         Action::Adopt(_) => ("Adopt", none),

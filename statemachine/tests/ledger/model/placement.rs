@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::{EgressItemRow, PlacementRow, Policy, Stamp};
+use holdfast_statemachine::session::Life;
 use holdfast_statemachine::{Cause, Event, Name, PoolId, PoolKind};
 
 use super::Model;
@@ -43,8 +44,11 @@ impl Model {
 
     /// The first test that a Node fails, but for the last test: R11.1.
     fn impossible(&self, node: &Name, pool: &PoolId) -> Option<Ineligible> {
-        let not_live = (!self.nodes[node].ready).then_some(Ineligible::NotReady);
-        not_live.or_else(|| self.impossible_but_for_life(node, pool))
+        match self.life(node) {
+            Life::Live => self.impossible_but_for_life(node, pool),
+            Life::NotReady => Some(Ineligible::NotReady),
+            Life::Away | Life::NoAgent => Some(Ineligible::NoAgent),
+        }
     }
 
     /// The first test that a Node fails, but for the first and the last test: R11.25.
@@ -141,13 +145,13 @@ impl Model {
             return false;
         }
         let fails_another = |node: &Name| self.impossible_but_for_life(node, pool).is_some();
-        let nodes: Vec<&Name> = self.nodes.keys().filter(|node| !fails_another(node)).collect();
-        let not_live = nodes.iter().filter(|node| !self.nodes[**node].ready).count();
+        let count = |life| self.nodes.keys().filter(|node| !fails_another(node) && self.life(node) == life).count();
+        let (live, not_live) = (count(Life::Live), count(Life::NotReady));
         let share = self.settings().unready_share as usize;
-        not_live == nodes.len() || not_live > 2 && 100 * not_live >= share * nodes.len()
+        live == 0 || not_live > 2 && 100 * not_live >= share * (live + not_live)
     }
 
-    /// Why an address cannot stay on its Node: R11.10.
+    /// Why an address cannot stay on its Node: R11.10, R22.10, R22.11.
     fn left_why(&self, node: &Name, pool: &PoolId) -> Option<MoveReason> {
         if !self.nodes.contains_key(node) {
             return Some(MoveReason::NodeGone);
@@ -155,13 +159,15 @@ impl Model {
         if !self.pools.contains_key(pool) {
             return self.left_without_pool(node);
         }
-        let why = if self.stay_where_not_live(pool) {
+        let life = self.life(node);
+        let why = if life == Life::Away || (life == Life::NotReady && self.stay_where_not_live(pool)) {
             self.impossible_but_for_life(node, pool)
         } else {
             self.impossible(node, pool)
         };
         match why? {
             Ineligible::NotReady => Some(MoveReason::NodeNotReady),
+            Ineligible::NoAgent => Some(MoveReason::NoAgent),
             Ineligible::NotLinux | Ineligible::SelectorMismatch => Some(MoveReason::NodeMismatch),
             Ineligible::Drained => Some(MoveReason::NodeDrained),
             Ineligible::AtCapacity { .. } => None,
@@ -171,7 +177,9 @@ impl Model {
     /// The same for an address whose pool is gone: R11.37.
     fn left_without_pool(&self, node: &Name) -> Option<MoveReason> {
         let row = &self.nodes[node];
-        if !row.ready {
+        if self.life(node) == Life::NoAgent {
+            Some(MoveReason::NoAgent)
+        } else if self.life(node) == Life::NotReady {
             Some(MoveReason::NodeNotReady)
         } else if row.labels.get("kubernetes.io/os").is_some_and(|os| **os != *"linux") {
             Some(MoveReason::NodeMismatch)

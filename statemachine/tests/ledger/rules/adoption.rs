@@ -1,7 +1,7 @@
 //! Adoption: what an API says is held is recorded before the ledger chooses any address.
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, ConflictReason, Mode};
-use holdfast_statemachine::command::{EgressItem, Gone, ObjectId, Owner, PodOwner, PutEgress, Sweep};
+use holdfast_statemachine::command::{EgressItem, Gone, ObjectId, Owner, PodOwner, PutEgress, PutPool, Sweep};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{AdoptionRow, Holder};
 use holdfast_statemachine::{Action, Event, Key, Name, Outcome, PoolId, Row};
@@ -27,6 +27,7 @@ on_both!(
     conflicts_beyond_the_first_are_counted_once,
     too_many_items_are_refused,
     what_was_never_declared_can_be_released_and_swept,
+    what_is_in_use_is_taken_from_its_holder,
 );
 
 fn begin<M: Machine>() -> Fixture<M> {
@@ -364,4 +365,28 @@ fn what_was_never_declared_can_be_released_and_swept<M: Machine>() {
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.10"]);
     fixture.unbind("s", 0, "a");
     assert_eq!(fixture.row(&Key::Reservation(set("s"))), None);
+}
+
+/// R16.38 to R16.40
+fn what_is_in_use_is_taken_from_its_holder<M: Machine>() {
+    let mut fixture = Fixture::<M>::new();
+    fixture.pool(pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.19"]));
+    fixture.pool(PutPool { cool_down: 1_000, strict: true, ..pool(external("x"), "", &["10.1.0.1-10.1.0.4"]) });
+    fixture.reserve("s", spec(2, &["p"]));
+    fixture.hold("p", &["10.0.0.12"]);
+    fixture.egress(put_egress("former", 1, vec![chosen_from("x")]));
+    let addresses = ["10.0.0.11", "10.0.0.12", "10.0.0.19", "10.1.0.1"];
+    let used = addresses.map(|address| (ip(address), Holder::Observed { owner: "its user".into() }));
+    let revoke = || Action::Adopt(Adopt::Revoke(used.to_vec()));
+    assert_eq!(fixture.attempt(revoke()).expect_err("not begun").code(), "NotAdopting");
+    fixture.act(Action::Adopt(Adopt::Begin { mode: Mode::Standalone }));
+    assert_eq!(conflicts(&fixture.act(revoke())), ["Revoked"; 3]);
+    assert!(!fixture.act(revoke()).changed, "a lost reply");
+    assert_eq!(fixture.row(&Key::Egress("former".into())), None);
+    let next = egress("next", vec![asked_of("x", "10.1.0.1")], &[], &[]);
+    let adopted = held(&mut fixture, vec![alone("1", "10.0.0.11"), alone("1", "10.0.0.12"), next]);
+    assert!(conflicts(&adopted).is_empty(), "{adopted:?}");
+    end(&mut fixture);
+    assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.13"]);
+    assert_eq!(fixture.egress_addresses("next"), ["10.1.0.1"]);
 }

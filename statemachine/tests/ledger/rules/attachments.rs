@@ -96,10 +96,6 @@ impl<M: Machine> Fixture<M> {
     fn refusal(&mut self, action: Action) -> &'static str {
         self.attempt(action).expect_err("it is refused").code()
     }
-
-    fn events(&self) -> Vec<Event> {
-        self.changes.iter().map(|change| change.event.clone()).collect()
-    }
 }
 
 /// R21.1, R21.15, R21.19, R19.13

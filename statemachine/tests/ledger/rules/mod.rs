@@ -16,6 +16,7 @@ mod readiness;
 mod release;
 mod reservations;
 mod retention;
+mod sessions;
 mod settings;
 mod slices;
 mod sources;

@@ -39,6 +39,8 @@ pub struct GrantRow {
     pub pool: String,
     /// The holder.
     pub held: Held,
+    /// The revision at which the holder got it, or at which it became a former address.
+    pub revision: u64,
 }
 
 /// The rows at one revision.
@@ -115,7 +117,8 @@ impl Rows {
             (Key::Retired(id), _) => drop(self.retired.insert(pool_key(&id))),
             (Key::Grant(address), Row::Grant(row)) => {
                 let (kind, pool) = (row.pool.kind, row.pool.name.to_string());
-                self.grants.insert(address, GrantRow { kind, pool, held: held(row.holder) });
+                let revision = row.stamp.revision;
+                self.grants.insert(address, GrantRow { kind, pool, held: held(row.holder), revision });
             }
             (Key::Cooling(address), Row::Cooling(row)) if row.is_closed() => drop(self.kept.insert(address)),
             (Key::Reservation(id), Row::Reservation(row)) => {

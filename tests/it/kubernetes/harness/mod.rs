@@ -130,14 +130,21 @@ impl Harness {
 
     /// Waits until the objects, their status and the ledger agree as they must.
     pub async fn quiescent(&self) -> World {
+        self.try_quiescent().await.unwrap_or_else(|report| panic!("it does not become quiescent: {report}"))
+    }
+
+    /// The same. The error says what is still wrong when patience ends.
+    pub async fn try_quiescent(&self) -> Result<World, String> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let world = self.world().await;
             let findings = findings(&world);
             if findings.is_empty() {
-                return world;
+                return Ok(world);
             }
-            assert!(Instant::now() <= deadline, "it does not become quiescent: {findings:#?}\n{}", world.lines());
+            if Instant::now() > deadline {
+                return Err(world.report(&findings));
+            }
             tokio::time::sleep(PAUSE).await;
         }
     }

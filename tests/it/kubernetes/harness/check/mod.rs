@@ -2,6 +2,7 @@
 
 mod egresses;
 mod pools;
+mod report;
 mod reservations;
 
 use std::collections::BTreeMap;
@@ -54,29 +55,6 @@ impl World {
             egresses: named(api.list(Kind::Egress).await),
             rows: Rows::default(),
         }
-    }
-
-    /// Everything that bears on addresses, with one line for each object and row.
-    pub fn lines(&self) -> String {
-        let brief = |object: &Value| {
-            let metadata = &object["metadata"];
-            let of = ["annotations", "labels", "uid", "deletionTimestamp", "managedFields"];
-            let metadata: Vec<_> = of.iter().map(|field| format!("{field} {}", metadata[*field])).collect();
-            format!("{} spec {} status {}", metadata.join(" "), object["spec"], object["status"])
-        };
-        let mut lines = Vec::new();
-        let spaced = self.sets.iter().chain(&self.pods).filter(|((space, _), _)| space != "holdfast");
-        lines.extend(spaced.map(|(name, object)| format!("{} {name:?}: {}", object["kind"], brief(object))));
-        let named = self.pools.iter().chain(&self.externals).chain(&self.egresses).chain(&self.nodes);
-        lines.extend(named.map(|(name, object)| format!("{} {name}: {}", object["kind"], brief(object))));
-        let rows = &self.rows;
-        lines.extend(rows.grants.iter().map(|row| format!("{row:?}")));
-        lines.extend(rows.reservations.values().map(|row| format!("{row:?}")));
-        lines.extend(rows.ordinals.values().map(|row| format!("{row:?}")));
-        lines.extend(rows.egresses.values().map(|row| format!("{row:?}")));
-        lines.extend(rows.placements.values().map(|row| format!("{row:?}")));
-        lines.extend(rows.nodes.values().map(|row| format!("{row:?}")));
-        lines.join("\n")
     }
 
     /// The pools that a StatefulSet's Pods draw from.

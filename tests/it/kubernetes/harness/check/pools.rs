@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::PoolKind;
+use holdfast_statemachine::row::OrdinalRow;
 use serde_json::Value;
 
-use super::super::ledger::Held;
+use super::super::ledger::{GrantRow, Held};
 use super::{Findings, World, condition, usable};
 
 pub(super) fn check(world: &World, findings: &mut Findings) {
@@ -120,29 +121,37 @@ fn fits(world: &World, (external, name): (bool, &str), own: &BTreeSet<IpAddr>, g
     !overlaps && !left_out
 }
 
-/// Checks that each Pod uses one address of each family, of those that its ordinal holds.
+/// An ordinal: the namespace and the name of its StatefulSet, and its number.
+type Ordinal = (String, String, u32);
+
+/// Checks that Pods are bound while they live, and that each uses one address of each family, of those that its ordinal
+/// holds. No status shows that address if its pool is deleted, or has other ranges now.
 fn allocated_once(world: &World, findings: &mut Findings) {
-    let mut of_ordinals = BTreeMap::<(String, String, bool), Vec<(IpAddr, &Value)>>::new();
+    let mut of_ordinals = BTreeMap::<(Ordinal, bool), Vec<(IpAddr, &Value)>>::new();
     for (address, entry) in world.pools.values().flat_map(entries_of) {
         let set = &entry["owner"]["statefulSet"];
         if let (Some(namespace), Some(name), Some(index)) =
             (set["namespace"].as_str(), set["name"].as_str(), set["index"].as_u64())
         {
-            let key = (namespace.to_owned(), format!("{name}-{index}"), address.is_ipv4());
-            of_ordinals.entry(key).or_default().push((address, entry));
+            let ordinal = (namespace.to_owned(), name.to_owned(), u32::try_from(index).expect("an ordinal"));
+            of_ordinals.entry((ordinal, address.is_ipv4())).or_default().push((address, entry));
         }
     }
-    for ((namespace, pod, v4), entries) in of_ordinals {
-        let allocated: Vec<_> = entries.iter().filter(|(_, entry)| entry["phase"] == "Allocated").collect();
-        let lives = world.lives(&namespace, &pod);
-        let hidden = if lives { retired(world, &namespace, &pod, v4) } else { Vec::new() };
-        let must = usize::from(lives && !runs_with(world, &namespace, &pod, v4, &hidden));
-        // A Pod that was bound while its address was hidden counts as using it, even if it runs with another one.
-        let may = if hidden.is_empty() { must } else { 0 };
-        let is = allocated.len();
-        findings.must(is == must || is == may, || {
-            format!("{namespace}/{pod}: {is} addresses allocated, must be {must}, of {entries:?}")
-        });
+    for ((ordinal, v4), entries) in of_ordinals {
+        let (namespace, pod) = (&ordinal.0, format!("{}-{}", ordinal.1, ordinal.2));
+        let is_shown = |address: IpAddr| entries.iter().any(|(shown, _)| *shown == address);
+        let bound = world.rows.ordinals.get(&ordinal).filter(|row| row.pod.is_some());
+        if world.lives(namespace, &pod) {
+            let object = &world.pods[&(namespace.clone(), pod.clone())];
+            let needs_one = !world.drawn_from(object, object).is_empty() || addresses_of(object).any(is_shown);
+            findings.must(bound.is_some() || !needs_one, || format!("{namespace}/{pod}: lives, and is not bound"));
+        } else {
+            findings.must(bound.is_none(), || format!("{namespace}/{pod}: has ended, and is still bound"));
+        }
+        let allocated = entries.iter().filter(|(_, entry)| entry["phase"] == "Allocated");
+        let allocated: Vec<IpAddr> = allocated.map(|(address, _)| *address).collect();
+        let used = bound.and_then(|row| used_by_pod(world, &ordinal, row, v4)).filter(|address| is_shown(*address));
+        findings.same(allocated.as_slice(), used.as_slice(), || format!("{namespace}/{pod}: allocated"));
         for (address, entry) in entries {
             let is = &entry["owner"]["pod"];
             let named = (is["namespace"].as_str(), is["name"].as_str());
@@ -156,28 +165,21 @@ fn allocated_once(world: &World, findings: &mut Findings) {
     }
 }
 
-/// The addresses of a family that a Pod's ordinal holds in pools that the Pod draws from or runs with, and that no
-/// pool's status shows. Their pools are deleted, or have other ranges now.
-fn retired(world: &World, namespace: &str, pod: &str, v4: bool) -> Vec<IpAddr> {
-    let object = &world.pods[&(namespace.to_owned(), pod.to_owned())];
-    let pools = world.drawn_from(object, object);
-    let held = world.rows.grants.iter().filter(|(address, grant)| {
-        let Held::Ordinal { namespace: of, name, ordinal, .. } = &grant.held else { return false };
-        let its_own = of == namespace && format!("{name}-{ordinal}") == pod && address.is_ipv4() == v4;
-        let drawn_from = pools.contains(&grant.pool) || addresses_of(object).any(|ip| ip == **address);
-        its_own && drawn_from
-    });
-    let is_gone = |pool: &String, address: &IpAddr| {
-        !world.pools.contains_key(pool) || !world.in_force(false, pool).contains(address)
+/// The address of a family that a bound Pod uses: R7.8. The objects alone do not say which it is, because it depends on
+/// whether the Pod was bound before or after an address was replaced.
+fn used_by_pod(world: &World, of: &Ordinal, row: &OrdinalRow, v4: bool) -> Option<IpAddr> {
+    let pools = &row.pod.as_ref()?.pools;
+    let is_named = |grant: &GrantRow| pools.iter().any(|pool| **pool == *grant.pool);
+    let held = |former: bool| {
+        let holder = Held::Ordinal { namespace: of.0.clone(), name: of.1.clone(), ordinal: of.2, former };
+        world.rows.grants.iter().filter(move |(address, grant)| address.is_ipv4() == v4 && grant.held == holder)
     };
-    held.filter(|(address, grant)| is_gone(&grant.pool, address)).map(|(address, _)| *address).collect()
-}
-
-/// Whether a Pod runs with one of these addresses, or will wait for one for ever, because no status shows it.
-fn runs_with(world: &World, namespace: &str, pod: &str, v4: bool, hidden: &[IpAddr]) -> bool {
-    let object = &world.pods[&(namespace.to_owned(), pod.to_owned())];
-    let mut has = addresses_of(object).filter(|ip| ip.is_ipv4() == v4).peekable();
-    if has.peek().is_none() { !hidden.is_empty() } else { has.any(|ip| hidden.contains(&ip)) }
+    held(true)
+        .filter(|(_, grant)| is_named(grant) && grant.revision > row.stamp.revision)
+        .min_by_key(|(_, grant)| grant.revision)
+        .or_else(|| held(false).chain(held(true)).find(|(_, grant)| is_named(grant)))
+        .or_else(|| held(false).next())
+        .map(|(address, _)| *address)
 }
 
 fn addresses_of(pod: &Value) -> impl Iterator<Item = IpAddr> + '_ {

@@ -1,0 +1,16 @@
+# The agents of deploy/agent also carry Egress addresses: docs/egress.md
+apiVersion: kustomize.config.k8s.io/v1alpha1
+kind: Component
+patches:
+  - path: agents.yaml
+    target:
+      kind: DaemonSet
+      name: holdfast-agent
+  - path: replicas.yaml
+    target:
+      kind: StatefulSet
+      name: holdfast
+  - path: role.yaml
+    target:
+      kind: ClusterRole
+      name: holdfast

@@ -1,0 +1,5 @@
+- op: add
+  path: /spec/template/spec/containers/0/env/-
+  value:
+    name: HOLDFAST_EGRESS_GATEWAY
+    value: "on"

@@ -1,0 +1,76 @@
+//! What the status of an Egress shows beyond the ledger.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use holdfast_statemachine::Name;
+
+use super::groups::Overlaps;
+use super::view::GatewayView;
+use crate::key::Key;
+use crate::objects::Kind;
+use crate::status::Realisations;
+use crate::watch::{Objects, WorkQueues};
+
+/// A finding for each Egress. It is `None` until this leader session knows.
+type ByEgress<T> = Mutex<Option<BTreeMap<Name, T>>>;
+
+/// The findings of one leader session. An Egress is queued for a write whenever one of its own changes.
+pub struct Findings {
+    objects: Arc<Objects>,
+    queues: Arc<WorkQueues>,
+    realised: ByEgress<Realisations>,
+    older: ByEgress<BTreeSet<Name>>,
+}
+
+impl Findings {
+    /// Nothing is known yet.
+    pub fn new(objects: Arc<Objects>, queues: Arc<WorkQueues>) -> Findings {
+        Findings { objects, queues, realised: Mutex::default(), older: Mutex::default() }
+    }
+
+    /// What is realised of an Egress. `None` until the gateway has published.
+    pub fn realised(&self, egress: &Name) -> Option<Realisations> {
+        find(&self.realised, egress)
+    }
+
+    /// The older Egresses to which an Egress loses Pods. `None` until the Pods are listed.
+    pub fn older(&self, egress: &Name) -> Option<BTreeSet<Name>> {
+        find(&self.older, egress)
+    }
+
+    /// Replaces all overlaps.
+    pub fn put_overlaps(&self, overlaps: Overlaps) {
+        self.replace(&self.older, overlaps);
+    }
+
+    /// Takes over what the gateway publishes in this term, until the future is dropped.
+    pub async fn follow(self: Arc<Self>, view: Arc<GatewayView>, term: u64) {
+        let mut published = view.published();
+        published.mark_changed();
+        while published.changed().await.is_ok() {
+            let latest = published.borrow_and_update().clone();
+            if let Some((_, realised)) = latest.filter(|(of, _)| *of == term) {
+                self.replace(&self.realised, realised);
+            }
+        }
+    }
+
+    fn replace<T: PartialEq>(&self, findings: &ByEgress<T>, now: BTreeMap<Name, T>) {
+        let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed: Vec<Key> = match &*findings {
+            None => self.objects.cache.keys(Kind::Egress),
+            Some(before) => {
+                let names = before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name));
+                names.map(|name| Key::cluster(Kind::Egress, name.clone())).collect()
+            }
+        };
+        *findings = Some(now);
+        self.queues.mirror.add_all(changed);
+    }
+}
+
+fn find<T: Clone + Default>(findings: &ByEgress<T>, egress: &Name) -> Option<T> {
+    let findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
+    findings.as_ref().map(|all| all.get(egress).cloned().unwrap_or_default())
+}

@@ -1,0 +1,170 @@
+//! Pods of one Namespace with the same labels are a group. Its labels are stored once, and matched once.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::Labels;
+
+use super::rules::{Rule, Rules};
+
+/// The Egresses that lose Pods, each with the older Egresses that get them.
+pub type Overlaps = BTreeMap<Name, BTreeSet<Name>>;
+
+/// Names a group.
+#[derive(Debug, PartialEq, Eq)]
+pub struct GroupId {
+    namespace: Name,
+    labels: Arc<Labels>,
+}
+
+/// The Egresses that select a group, as [`Rules::selecting`] lists them. `None` while its Namespace is unknown.
+type Verdict = Option<Arc<[Name]>>;
+
+#[derive(Debug)]
+struct Group {
+    /// The UIDs of its Pods.
+    pods: HashSet<Name>,
+    verdict: Verdict,
+}
+
+#[derive(Debug, Default)]
+struct Namespace {
+    /// Its last known labels, which outlast it while it has Pods.
+    labels: Option<Labels>,
+    exists: bool,
+    groups: HashMap<Arc<Labels>, Group>,
+}
+
+/// Gives verdicts, and keeps each distinct one once.
+#[derive(Debug, Default)]
+struct Verdicts {
+    rules: Rules,
+    /// How many groups have each.
+    uses: HashMap<Arc<[Name]>, usize>,
+    overlaps_are_taken: bool,
+}
+
+impl Verdicts {
+    fn acquire(&mut self, namespace: Option<&Labels>, pod: &Labels) -> Verdict {
+        let entry = self.uses.entry(self.rules.selecting(namespace?, pod).into());
+        let egresses = entry.key().clone();
+        let uses = entry.or_default();
+        self.overlaps_are_taken &= *uses > 0 || egresses.len() < 2;
+        *uses += 1;
+        Some(egresses)
+    }
+
+    fn release(&mut self, verdict: Verdict) {
+        let Some(egresses) = verdict else { return };
+        let uses = self.uses.get_mut(&egresses).expect("a verdict is counted until it is released");
+        *uses -= 1;
+        if *uses == 0 {
+            self.uses.remove(&egresses);
+            self.overlaps_are_taken &= egresses.len() < 2;
+        }
+    }
+
+    /// Judges some groups of a Namespace again. Returns the Pods whose verdict has changed.
+    fn renew(&mut self, namespace: &mut Namespace, is_affected: impl Fn(&Labels) -> bool) -> Vec<Name> {
+        let mut pods = Vec::new();
+        for (labels, group) in namespace.groups.iter_mut().filter(|(labels, _)| is_affected(labels)) {
+            let verdict = self.acquire(namespace.labels.as_ref(), labels);
+            if verdict != group.verdict {
+                pods.extend(group.pods.iter().cloned());
+            }
+            self.release(std::mem::replace(&mut group.verdict, verdict));
+        }
+        pods
+    }
+}
+
+/// All groups, each with the Egresses that select it.
+#[derive(Debug, Default)]
+pub struct Groups {
+    namespaces: HashMap<Name, Namespace>,
+    verdicts: Verdicts,
+}
+
+impl Groups {
+    /// Puts a Pod into the group of its labels.
+    pub fn join(&mut self, uid: Name, namespace: Name, labels: Labels) -> GroupId {
+        let Namespace { labels: around, groups, .. } = self.namespaces.entry(namespace.clone()).or_default();
+        let entry = groups.entry(Arc::new(labels));
+        let labels = entry.key().clone();
+        let new = || Group { pods: HashSet::new(), verdict: self.verdicts.acquire(around.as_ref(), &labels) };
+        entry.or_insert_with(new).pods.insert(uid);
+        GroupId { namespace, labels }
+    }
+
+    /// Takes a Pod out of a group.
+    pub fn leave(&mut self, uid: &Name, id: &GroupId) {
+        let Some(namespace) = self.namespaces.get_mut(&id.namespace) else { return };
+        let Some(group) = namespace.groups.get_mut(&id.labels) else { return };
+        group.pods.remove(uid);
+        if group.pods.is_empty() {
+            self.verdicts.release(group.verdict.take());
+            namespace.groups.remove(&id.labels);
+        }
+        if !namespace.exists {
+            self.delete_namespace(&id.namespace);
+        }
+    }
+
+    /// Notes the labels of a Namespace. Returns the Pods that may have another Egress.
+    pub fn put_namespace(&mut self, name: Name, labels: Labels) -> Vec<Name> {
+        let namespace = self.namespaces.entry(name).or_default();
+        namespace.exists = true;
+        if namespace.labels.as_ref() == Some(&labels) {
+            return Vec::new();
+        }
+        namespace.labels = Some(labels);
+        self.verdicts.renew(namespace, |_| true)
+    }
+
+    /// Forgets a Namespace as soon as it has no Pods.
+    pub fn delete_namespace(&mut self, name: &Name) {
+        let Some(namespace) = self.namespaces.get_mut(name) else { return };
+        namespace.exists = false;
+        if namespace.groups.is_empty() {
+            self.namespaces.remove(name);
+        }
+    }
+
+    /// Replaces the rules of an Egress. Returns the Pods that may have another Egress.
+    pub fn put_egress(&mut self, name: &Name, rules: Vec<Rule>) -> Vec<Name> {
+        let mut pods = Vec::new();
+        for rule in self.verdicts.rules.put(name, rules) {
+            for namespace in self.namespaces.values_mut() {
+                if namespace.labels.as_ref().is_some_and(|labels| rule.namespaces.matches(labels)) {
+                    pods.extend(self.verdicts.renew(namespace, |labels| rule.pods.matches(labels)));
+                }
+            }
+        }
+        pods
+    }
+
+    /// The Egresses that have rules.
+    pub fn egresses(&self) -> impl Iterator<Item = &Name> {
+        self.verdicts.rules.egresses()
+    }
+
+    /// The Egresses that select a group, of which the first gets it. `None` while its Namespace is unknown.
+    pub fn selecting(&self, id: &GroupId) -> Option<&[Name]> {
+        self.namespaces.get(&id.namespace)?.groups.get(&id.labels)?.verdict.as_deref()
+    }
+
+    /// All overlaps, unless they are known to be those of the last call.
+    pub fn take_overlaps(&mut self) -> Option<Overlaps> {
+        if std::mem::replace(&mut self.verdicts.overlaps_are_taken, true) {
+            return None;
+        }
+        let mut overlaps = Overlaps::new();
+        for (oldest, others) in self.verdicts.uses.keys().filter_map(|egresses| egresses.split_first()) {
+            for other in others {
+                overlaps.entry(other.clone()).or_default().insert(oldest.clone());
+            }
+        }
+        Some(overlaps)
+    }
+}

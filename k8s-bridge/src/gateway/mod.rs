@@ -1,0 +1,40 @@
+//! What the Egress gateway learns from the Kubernetes API, and what the status of Egresses learns from the gateway.
+//!
+//! | file | does |
+//! |---|---|
+//! | `bandwidth` | reads the limit of an Egress |
+//! | `rules` | finds the Egresses that select a set of labels |
+//! | `groups` | keeps that answer once for all Pods of a Namespace that have the same labels |
+//! | `selection` | says which Pod has an address, which Egress selects it, and what has changed |
+//! | `cluster` | holds the Nodes' addresses and the cluster's networks |
+//! | `service_cidrs` | lists the networks of Services |
+//! | `view` | is where the bridge and the gateway of a replica meet |
+//! | `findings` | holds what the status of an Egress shows beyond the ledger |
+//! | `tracker` | feeds all of these from the watches and the ledger |
+//!
+//! The first five are pure.
+
+mod bandwidth;
+mod cluster;
+mod findings;
+mod groups;
+mod rules;
+mod selection;
+mod service_cidrs;
+mod tracker;
+mod view;
+
+#[cfg(test)]
+mod tests;
+
+pub use bandwidth::bandwidth;
+pub use cluster::{Cluster, ClusterNode};
+pub(crate) use findings::Findings;
+pub use groups::Overlaps;
+pub use rules::Rule;
+pub use selection::{PodAddress, RunningPod, Selection};
+pub(crate) use tracker::Tracker;
+pub(crate) use view::Source;
+pub use view::{GatewayView, Update};
+
+pub use crate::status::{Realisation, Realised};

@@ -1,0 +1,88 @@
+//! Finds the Egresses that select a set of labels.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::{Labels, Selector};
+use holdfast_statemachine::row::CreationKey;
+
+/// The Pods that one version of an Egress selects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// The Egress and its age.
+    pub created: CreationKey,
+    /// Whether this is the ledger's version. Any other version gets only Pods that would otherwise be unselected.
+    pub is_accepted: bool,
+    /// What the labels of a Pod's Namespace must satisfy.
+    pub namespaces: Selector,
+    /// What the Pod's own labels must satisfy.
+    pub pods: Selector,
+}
+
+/// A label without which a rule cannot match.
+#[derive(Debug, PartialEq, Eq, Hash)]
+enum Anchor {
+    Pod(Name, Name),
+    Namespace(Name, Name),
+    /// The rule has no `matchLabels`, so it is tried on every set of labels.
+    Anywhere,
+}
+
+fn anchors<'a>(namespace: &'a Labels, pod: &'a Labels) -> impl Iterator<Item = Anchor> + 'a {
+    let of_pod = pod.iter().map(|(key, value)| Anchor::Pod(key.clone(), value.clone()));
+    of_pod.chain(namespace.iter().map(|(key, value)| Anchor::Namespace(key.clone(), value.clone())))
+}
+
+impl Rule {
+    fn anchor(&self) -> Anchor {
+        anchors(&self.namespaces.match_labels, &self.pods.match_labels).next().unwrap_or(Anchor::Anywhere)
+    }
+}
+
+/// The rules of all Egresses.
+#[derive(Debug, Default)]
+pub struct Rules {
+    by_egress: HashMap<Name, Vec<Arc<Rule>>>,
+    by_anchor: HashMap<Anchor, Vec<Arc<Rule>>>,
+}
+
+impl Rules {
+    /// The Egresses that have rules.
+    pub fn egresses(&self) -> impl Iterator<Item = &Name> {
+        self.by_egress.keys()
+    }
+
+    /// Replaces the rules of an Egress. Returns the former and the new ones, or none if they are the same.
+    pub fn put(&mut self, egress: &Name, rules: Vec<Rule>) -> Vec<Arc<Rule>> {
+        let new: Vec<Arc<Rule>> = rules.into_iter().map(Arc::new).collect();
+        if self.by_egress.get(egress) == Some(&new) {
+            return Vec::new();
+        }
+        let mut changed = self.by_egress.remove(egress).unwrap_or_default();
+        for former in &changed {
+            let mut others = self.by_anchor.remove(&former.anchor()).unwrap_or_default();
+            others.retain(|other| !Arc::ptr_eq(other, former));
+            if !others.is_empty() {
+                self.by_anchor.insert(former.anchor(), others);
+            }
+        }
+        for rule in new {
+            self.by_anchor.entry(rule.anchor()).or_default().push(rule.clone());
+            self.by_egress.entry(egress.clone()).or_default().push(rule.clone());
+            changed.push(rule);
+        }
+        changed
+    }
+
+    /// The Egresses of the ledger that select a Pod, the oldest first. If none does, it is the oldest other one.
+    pub fn selecting(&self, namespace: &Labels, pod: &Labels) -> Vec<Name> {
+        let anchors = anchors(namespace, pod).chain([Anchor::Anywhere]);
+        let candidates = anchors.filter_map(|anchor| self.by_anchor.get(&anchor)).flatten();
+        let matching = candidates.filter(|rule| rule.pods.matches(pod) && rule.namespaces.matches(namespace));
+        let mut ranked: Vec<(bool, &CreationKey)> = matching.map(|rule| (!rule.is_accepted, &rule.created)).collect();
+        ranked.sort_unstable();
+        let accepted = ranked.partition_point(|(is_other, _)| !*is_other);
+        ranked.into_iter().take(accepted.max(1)).map(|(_, created)| created.name.clone()).collect()
+    }
+}

@@ -1,0 +1,166 @@
+//! After any steps, the changes of the selection add up to what a naive computation finds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::{Labels, Operator, Requirement, Selector};
+use holdfast_statemachine::row::CreationKey;
+use proptest::collection::{btree_map, vec};
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use crate::gateway::{Overlaps, PodAddress, Rule, RunningPod, Selection};
+
+#[derive(Clone, Debug)]
+enum Step {
+    Egress(Name, Vec<Rule>),
+    Namespace(Name, Option<Labels>),
+    Pod(RunningPod, Labels),
+    DeletePod(Name),
+    Attachment(IpAddr, Option<Name>),
+}
+
+fn name(prefix: &'static str, count: u8) -> impl Strategy<Value = Name> {
+    (0..count).prop_map(move |n| Name::from(format!("{prefix}{n}")))
+}
+
+fn address() -> impl Strategy<Value = IpAddr> {
+    select(vec![IpAddr::from([1_u8; 4]), IpAddr::from([2_u8; 4]), IpAddr::from([3_u8; 4]), IpAddr::from([1_u8; 16])])
+}
+
+fn labels(most: usize) -> impl Strategy<Value = Labels> {
+    btree_map(name("key", 2), name("value", 2), 0..=most)
+}
+
+fn selector() -> BoxedStrategy<Selector> {
+    let operator = select(vec![Operator::In, Operator::NotIn, Operator::Exists, Operator::DoesNotExist]);
+    let requirement = (name("key", 2), operator, vec(name("value", 2), 1));
+    let requirement = requirement.prop_map(|(key, operator, values)| Requirement { key, operator, values });
+    let parts = (labels(1), vec(requirement, 0..2));
+    let some = parts.prop_map(|(match_labels, match_expressions)| Selector { match_labels, match_expressions });
+    option::of(some).prop_map(Option::unwrap_or_default).boxed()
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let version = || option::weighted(0.7, (0..3_i64, selector(), selector()));
+    let egress = (name("egress", 4), version(), version()).prop_map(|(name, accepted, written)| {
+        let rules = [(true, accepted), (false, written)].into_iter().filter_map(|(is_accepted, version)| {
+            let (seconds, namespaces, pods) = version?;
+            let created = CreationKey { seconds, revision: 0, name: name.clone() };
+            Some(Rule { created, is_accepted, namespaces, pods })
+        });
+        Step::Egress(name.clone(), rules.collect())
+    });
+    let pod = (name("pod", 5), name("ns", 2), name("node", 2), vec(address(), 0..3), any::<bool>(), 0..3_i64);
+    let pod = (pod, labels(2)).prop_map(|((uid, namespace, node, addresses, is_terminating, created), labels)| {
+        Step::Pod(RunningPod { uid, namespace, node, addresses, is_terminating, created }, labels)
+    });
+    prop_oneof![
+        2 => egress.boxed(),
+        2 => (name("ns", 2), option::weighted(0.8, labels(2))).prop_map(|(name, it)| Step::Namespace(name, it)),
+        3 => pod.boxed(),
+        2 => name("pod", 5).prop_map(Step::DeletePod),
+        2 => (address(), option::of(name("pod", 5))).prop_map(|(address, uid)| Step::Attachment(address, uid)),
+    ]
+}
+
+#[derive(Default)]
+struct Model {
+    egresses: BTreeMap<Name, Vec<Rule>>,
+    namespaces: BTreeMap<Name, Labels>,
+    pods: BTreeMap<Name, (RunningPod, Labels)>,
+    /// The Namespaces and Pods that are not deleted.
+    existing: BTreeSet<Name>,
+    attached: BTreeMap<IpAddr, Name>,
+}
+
+impl Model {
+    fn apply(&mut self, step: Step) {
+        match step {
+            Step::Egress(name, rules) => drop(self.egresses.insert(name, rules)),
+            Step::Namespace(name, Some(labels)) => {
+                self.existing.insert(name.clone());
+                self.namespaces.insert(name, labels);
+            }
+            Step::Pod(pod, labels) => {
+                self.existing.insert(pod.uid.clone());
+                self.pods.insert(pod.uid.clone(), (pod, labels));
+            }
+            Step::Namespace(name, None) | Step::DeletePod(name) => drop(self.existing.remove(&name)),
+            Step::Attachment(address, Some(uid)) => drop(self.attached.insert(address, uid)),
+            Step::Attachment(address, None) => drop(self.attached.remove(&address)),
+        }
+        self.pods.retain(|uid, _| self.existing.contains(uid) || self.attached.values().any(|to| to == uid));
+        let has_pods = |name: &Name| self.pods.values().any(|(pod, _)| pod.namespace == *name);
+        self.namespaces.retain(|name, _| self.existing.contains(name) || has_pods(name));
+    }
+
+    /// The Egresses that select a Pod, the oldest first. `None` if labels are unknown.
+    fn selecting(&self, uid: &Name, is_accepted: bool) -> Option<Vec<Name>> {
+        let (pod, labels) = self.pods.get(uid)?;
+        let namespace = self.namespaces.get(&pod.namespace)?;
+        let rules = self.egresses.values().flatten().filter(|rule| rule.is_accepted == is_accepted);
+        let rules = rules.filter(|rule| rule.namespaces.matches(namespace) && rule.pods.matches(labels));
+        let by_age: BTreeSet<&CreationKey> = rules.map(|rule| &rule.created).collect();
+        Some(by_age.into_iter().map(|created| created.name.clone()).collect())
+    }
+
+    fn named(&self) -> BTreeMap<IpAddr, PodAddress> {
+        let mut pods: Vec<&RunningPod> = self.pods.values().map(|(pod, _)| pod).collect();
+        pods.retain(|pod| self.existing.contains(&pod.uid));
+        // A later claim overwrites an earlier one.
+        pods.sort_by_key(|pod| (!pod.is_terminating, pod.created));
+        let mut owners = BTreeMap::<IpAddr, Name>::new();
+        for pod in pods {
+            owners.extend(pod.addresses.iter().map(|address| (*address, pod.uid.clone())));
+        }
+        owners.extend(self.attached.clone());
+        let named = owners.into_iter().filter_map(|(address, uid)| {
+            let egress = self.selecting(&uid, true)?.into_iter().chain(self.selecting(&uid, false)?).next();
+            Some((address, PodAddress { node: self.pods[&uid].0.node.clone(), uid, egress }))
+        });
+        named.collect()
+    }
+
+    fn overlaps(&self) -> Overlaps {
+        let mut overlaps = Overlaps::new();
+        for egresses in self.pods.keys().filter_map(|uid| self.selecting(uid, true)) {
+            for younger in egresses.iter().skip(1) {
+                overlaps.entry(younger.clone()).or_default().insert(egresses[0].clone());
+            }
+        }
+        overlaps
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_changes_add_up_to_a_naive_computation(batches in vec(vec(step(), 1..4), 1..40)) {
+        let (mut selection, mut model) = (Selection::default(), Model::default());
+        let (mut sum, mut overlaps) = (BTreeMap::<IpAddr, PodAddress>::new(), None);
+        for batch in batches {
+            for step in batch {
+                model.apply(step.clone());
+                match step {
+                    Step::Egress(name, rules) => selection.put_egress(&name, rules),
+                    Step::Namespace(name, Some(labels)) => selection.put_namespace(name, labels),
+                    Step::Namespace(name, None) => selection.delete_namespace(&name),
+                    Step::Pod(pod, labels) => selection.put_pod(pod, labels),
+                    Step::DeletePod(uid) => selection.delete_pod(&uid),
+                    Step::Attachment(address, uid) => selection.put_attachment(address, uid),
+                }
+            }
+            for (address, now) in selection.take_changes() {
+                prop_assert_ne!(sum.remove(&address), now.clone());
+                sum.extend(now.map(|now| (address, now)));
+            }
+            overlaps = selection.take_overlaps().or(overlaps);
+            prop_assert_eq!(sum.clone(), model.named());
+            prop_assert_eq!(overlaps.clone(), Some(model.overlaps()));
+        }
+        let whole: Vec<_> = sum.into_iter().map(|(address, pod)| (address, Some(pod))).collect();
+        prop_assert_eq!(selection.whole(), whole);
+    }
+}

@@ -1,0 +1,208 @@
+//! The tracker between a ledger and an API server in memory. Tests stand in for the informers, and stop the clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_statemachine::Action;
+use holdfast_statemachine::attachment::{AttachmentId, Detach};
+use holdfast_statemachine::command::DeleteEgress;
+use serde_json::{Value, json};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
+
+use crate::gateway::{Findings, GatewayView, Source, Tracker, Update, bandwidth};
+use crate::in_memory::{Api, InMemory};
+use crate::key::Key;
+use crate::ledger::Ledger;
+use crate::objects::Kind;
+use crate::term_ledger::TermLedger;
+use crate::watch::{Egresses, IpPools, Namespaces, Nodes, Objects, Pods, Sighting, Watchable, Watched};
+
+const SERVICE_CIDR: &str = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
+
+struct Fixture {
+    api: Api,
+    ledger: InMemory,
+    view: Arc<GatewayView>,
+    updates: UnboundedReceiver<Update>,
+    source: Option<Source>,
+    sightings: UnboundedSender<Sighting>,
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        let view = Arc::<GatewayView>::default();
+        let (updates, sightings) = (view.subscribe(), unbounded_channel().0);
+        let mut fixture = Fixture { api: Api::new(), ledger: InMemory::new(), view, updates, source: None, sightings };
+        fixture.begin_session();
+        fixture
+    }
+
+    /// Begins a leader session, and lists everything but the Pods.
+    fn begin_session(&mut self) {
+        self.source = None;
+        let source = self.source.insert(Source::new(self.view.clone()));
+        let findings = Findings::new(Arc::new(Objects::new(self.api.client())), Arc::default());
+        let tracker = Tracker::new(TermLedger::new(self.ledger.clone(), 1, "c"), source, Arc::new(findings));
+        let (sender, receiver) = unbounded_channel();
+        tokio::spawn(tracker.run(self.api.client(), receiver));
+        self.sightings = sender;
+        self.show::<Namespaces>(json!({"metadata": {"name": "db", "labels": {"team": "a"}}}));
+        for kind in [Kind::Namespace, Kind::Node, Kind::Egress] {
+            self.send(Sighting::Listed(kind));
+        }
+    }
+
+    fn send(&self, sighting: Sighting) {
+        self.sightings.send(sighting).expect("the tracker runs");
+    }
+
+    /// An informer shows an object. Returns what it asks of the ledger.
+    fn show<T: Watchable>(&self, object: Value) -> Vec<Action> {
+        let object: Watched<T> = serde_json::from_value(object).expect("is an object");
+        let asked = object.live.asked();
+        self.send(Sighting::Version { live: object.live, labels: object.labels });
+        asked.into_iter().collect()
+    }
+
+    async fn next(&mut self) -> Option<Update> {
+        timeout(Duration::from_secs(1), self.updates.recv()).await.ok().flatten()
+    }
+
+    /// What the updates say about Pods until the tracker rests.
+    async fn told(&mut self) -> String {
+        let mut told = Vec::new();
+        while let Some(update) = self.next().await {
+            told.extend(update.whole.then(|| "whole".to_owned()));
+            told.extend(update.pods.into_iter().map(|(address, pod)| match pod {
+                Some(pod) => format!("{address} {} {}", pod.uid, pod.egress.as_deref().unwrap_or("unselected")),
+                None => format!("{address} ended"),
+            }));
+        }
+        told.join(", ")
+    }
+}
+
+fn pod(uid: &str, addresses: &[&str]) -> Value {
+    let addresses: Vec<Value> = addresses.iter().map(|ip| json!({"ip": ip})).collect();
+    json!({
+        "metadata": {"namespace": "db", "name": uid, "uid": uid, "labels": {"app": "web"}},
+        "spec": {"nodeName": "n"},
+        "status": {"podIPs": addresses},
+    })
+}
+
+fn egress(applied_to: &Value) -> Value {
+    json!({
+        "metadata": {"name": "out", "uid": "egress-1", "creationTimestamp": "2026-01-01T00:00:00Z"},
+        "spec": {"appliedTo": applied_to, "egressIP": "1.1.1.1", "bandwidth": {"rate": "8M", "burst": "1Ki"}},
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_subscription_and_each_session_begins_with_the_whole() {
+    let mut fixture = Fixture::new();
+    let [mut mirror, mut of_host, mut finished] =
+        [("a", "10.0.0.2"), ("b", "10.0.0.3"), ("c", "10.0.0.4")].map(|(uid, address)| pod(uid, &[address]));
+    mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "hash"});
+    of_host["spec"]["hostNetwork"] = true.into();
+    finished["status"]["phase"] = "Succeeded".into();
+    for pod in [mirror, of_host, finished] {
+        fixture.show::<Pods>(pod);
+    }
+    assert_eq!(fixture.next().await, None);
+    fixture.send(Sighting::Listed(Kind::Pod));
+    assert_eq!(fixture.told().await, "whole, 10.0.0.2 hash unselected");
+    let former = std::mem::replace(&mut fixture.updates, fixture.view.subscribe());
+    assert!(former.is_closed());
+    assert_eq!(fixture.told().await, "whole, 10.0.0.2 hash unselected");
+    // The session ends, and its tracker still runs.
+    fixture.source = None;
+    fixture.show::<Pods>(pod("d", &["10.0.0.5"]));
+    assert_eq!(fixture.next().await, None);
+    fixture.begin_session();
+    fixture.send(Sighting::Listed(Kind::Pod));
+    assert_eq!(fixture.told().await, "whole");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_is_selected_while_the_api_server_or_the_ledger_says_so() {
+    let mut fixture = Fixture::new();
+    fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
+    fixture.send(Sighting::Listed(Kind::Pod));
+    assert_eq!(fixture.told().await, "whole, 10.0.0.2 a unselected");
+    let (web, team) = (json!({"matchLabels": {"app": "web"}}), json!({"matchLabels": {"team": "a"}}));
+    for (applied_to, expected) in [
+        (json!({"podSelector": web}), "out"),
+        (json!({}), "unselected"),
+        (json!({"namespaceSelector": team}), "out"),
+        (json!({"podSelector": web, "namespaceSelector": web}), "unselected"),
+        (json!({"podSelector": web, "namespaceSelector": team}), "out"),
+        (json!({"podSelector": {"matchExpressions": [{"key": "app", "operator": "Is"}]}}), "unselected"),
+    ] {
+        fixture.show::<Egresses>(egress(&applied_to));
+        assert_eq!(fixture.told().await, format!("10.0.0.2 a {expected}"), "{applied_to}");
+    }
+    fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
+    assert_eq!(fixture.told().await, "10.0.0.2 a out");
+    assert_eq!(fixture.ledger.read(|ledger| bandwidth(ledger, "out")), Some((8_000_000, 1_024)));
+    fixture.send(Sighting::Gone { key: Key::cluster(Kind::Egress, "out".into()), uid: "egress-1".into() });
+    assert_eq!(fixture.next().await, None);
+    fixture.ledger.apply(vec![Action::DeleteEgress(DeleteEgress { name: "out".into(), uid: "egress-1".into() })]);
+    assert_eq!(fixture.told().await, "10.0.0.2 a unselected");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attached_address_is_named_from_when_its_pod_is_seen_until_it_is_detached() {
+    let mut fixture = Fixture::new();
+    let spec = json!({
+        "ipRanges": [{"start": "10.0.0.2", "end": "10.0.0.9"}],
+        "subnetInfo": {"gateway": "10.0.0.1", "prefixLength": 24},
+    });
+    fixture.ledger.apply(fixture.show::<IpPools>(json!({"metadata": {"name": "p"}, "spec": spec})));
+    fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
+    fixture.ledger.attach("a", "a", "eth0");
+    fixture.show::<Pods>(pod("b", &[]));
+    fixture.send(Sighting::Listed(Kind::Pod));
+    assert_eq!(fixture.told().await, "whole");
+    fixture.show::<Pods>(pod("a", &[]));
+    assert_eq!(fixture.told().await, "10.0.0.2 a out");
+    fixture.ledger.attach("b", "b", "eth0");
+    assert_eq!(fixture.told().await, "10.0.0.3 b out");
+    fixture.send(Sighting::Gone { key: Key::pod(&"db".into(), &"a".into()), uid: "a".into() });
+    assert_eq!(fixture.next().await, None);
+    let id = AttachmentId { node: "n".into(), container: "a".into(), interface: "eth0".into() };
+    fixture.ledger.apply(vec![Action::Detach(Detach { id, boot: "boot".into() })]);
+    assert_eq!(fixture.told().await, "10.0.0.2 ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cluster_is_sent_when_it_changes_even_if_service_cidrs_cannot_be_listed() {
+    let node = |unschedulable: bool, message: &str| {
+        json!({
+            "metadata": {"name": "n"},
+            "spec": {"podCIDRs": ["10.0.0.0/24"], "unschedulable": unschedulable},
+            "status": {
+                "addresses": [{"type": "ExternalIP", "address": "1.1.1.1"}, {"type": "InternalIP", "address": "2.2.2.2"}],
+                "conditions": [{"type": "Ready", "status": "False", "message": message}],
+            },
+        })
+    };
+    let cluster = |update: Option<Update>| update.and_then(|update| update.cluster).expect("a cluster is sent");
+    let mut fixture = Fixture::new();
+    fixture.api.put(SERVICE_CIDR, |it| *it = json!({"spec": {"cidrs": ["10.96.0.0/12"]}}));
+    fixture.api.answer_lists(&[403, 200, 500]);
+    fixture.show::<Nodes>(node(false, ""));
+    fixture.send(Sighting::Listed(Kind::Pod));
+    let first = cluster(fixture.next().await);
+    assert_eq!(format!("{:?} {:?}", first.nodes["n"].addresses, first.networks), "[2.2.2.2, 1.1.1.1] [10.0.0.0/24]");
+    fixture.show::<Nodes>(node(false, "PLEG is not healthy"));
+    assert_eq!(fixture.next().await, None);
+    for (cordoned, message, leaving) in [(true, "", true), (false, "", false), (false, "node is shutting down", true)] {
+        fixture.show::<Nodes>(node(cordoned, message));
+        assert_eq!(cluster(fixture.next().await).nodes["n"].leaving, leaving);
+    }
+    tokio::time::sleep(Duration::from_mins(5)).await;
+    assert_eq!(format!("{:?}", cluster(fixture.next().await).networks), "[10.0.0.0/24, 10.96.0.0/12]");
+    assert_eq!(fixture.next().await, None, "a list that fails takes nothing away");
+}

@@ -1,0 +1,223 @@
+//! Feeds the selection from the watches and the ledger, and sends the gateway what changes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use futures::StreamExt;
+use holdfast_statemachine::command::{Labels, ObjectId};
+use holdfast_statemachine::row::CreationKey;
+use holdfast_statemachine::{Event, Name, Revision, address};
+use kube::Client;
+use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
+
+use super::cluster::ClusterParts;
+use super::findings::Findings;
+use super::rules::Rule;
+use super::selection::{RunningPod, Selection};
+use super::service_cidrs::service_cidrs;
+use super::view::{GatewayView, Source, Update};
+use crate::ledger::Ledger;
+use crate::objects::{AppliedTo, Kind, Object, ObjectMeta, Pod};
+use crate::rest::Rest;
+use crate::term_ledger::TermLedger;
+use crate::translate;
+use crate::watch::Sighting;
+
+/// The most sightings, or changes of the ledger, that are read at once. It is a page of a list.
+const BATCH: usize = 500;
+
+/// Keeps the gateway's view up to date during one leader session.
+pub struct Tracker<L> {
+    ledger: TermLedger<L>,
+    view: Arc<GatewayView>,
+    source: u64,
+    findings: Arc<Findings>,
+    selection: Selection,
+    cluster: ClusterParts,
+    /// What Egresses select as the API server has them, whether or not the ledger has accepted that.
+    written: HashMap<Name, Rule>,
+    /// The kinds whose first list is not complete.
+    unlisted: BTreeSet<Kind>,
+}
+
+impl<L: Ledger> Tracker<L> {
+    /// A tracker that sends for as long as `source` lasts.
+    pub fn new(ledger: TermLedger<L>, source: &Source, findings: Arc<Findings>) -> Tracker<L> {
+        Tracker {
+            ledger,
+            view: source.view.clone(),
+            source: source.number,
+            findings,
+            selection: Selection::default(),
+            cluster: ClusterParts::default(),
+            written: HashMap::new(),
+            unlisted: [Kind::Namespace, Kind::Node, Kind::Pod, Kind::Egress].into(),
+        }
+    }
+
+    /// Works until the future is dropped, or the informers have ended.
+    pub async fn run(mut self, client: Client, mut sightings: mpsc::UnboundedReceiver<Sighting>) {
+        let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.subscribed());
+        let mut services = service_cidrs(client).boxed();
+        // Without waiting for the first attempt, each new leader would take the Services' networks away for a moment.
+        let mut services_were_tried = false;
+        let mut after = self.read_ledger().await;
+        loop {
+            let mut batch = Vec::new();
+            tokio::select! {
+                received = sightings.recv_many(&mut batch, BATCH) => if received == 0 {
+                    return;
+                },
+                Some(networks) = services.next() => {
+                    services_were_tried = true;
+                    if let Some(networks) = networks {
+                        self.cluster.put_services(networks);
+                    }
+                }
+                Ok(()) = revision.changed() => {}
+                Ok(()) = subscribed.changed() => {}
+            }
+            // The ledger goes first, or a deleted Pod could be forgotten before its attachment is known.
+            let now = *revision.borrow_and_update();
+            after = self.read_changes(after, now).await;
+            for sighting in batch {
+                self.note(sighting);
+                consume_budget().await;
+            }
+            if services_were_tried && self.unlisted.is_empty() {
+                self.send();
+            }
+        }
+    }
+
+    fn send(&mut self) {
+        let change = Update { whole: false, pods: self.selection.take_changes(), cluster: self.cluster.take_change() };
+        let whole = || Update { whole: true, pods: self.selection.whole(), cluster: Some(self.cluster.whole()) };
+        self.view.send(self.source, change, whole);
+        if let Some(overlaps) = self.selection.take_overlaps() {
+            self.findings.put_overlaps(overlaps);
+        }
+    }
+
+    /// Reads all Egresses and attachments. Returns the revision after which changes have to be followed.
+    async fn read_ledger(&mut self) -> Revision {
+        let (mut egresses, mut addresses) = self.selection.known();
+        let revision = self.ledger.read(|ledger| {
+            let tables = ledger.tables();
+            egresses.extend(tables.egresses().keys().cloned());
+            addresses.extend(tables.attachments().values().flat_map(|row| &row.addresses).map(|it| it.address));
+            tables.clock().revision
+        });
+        for name in egresses {
+            self.read_egress(&name);
+            consume_budget().await;
+        }
+        for address in addresses {
+            self.read_attachment(address);
+            consume_budget().await;
+        }
+        revision
+    }
+
+    /// Reads what has changed after a revision, at least up to `now`. Returns how far that went.
+    async fn read_changes(&mut self, mut after: Revision, now: Revision) -> Revision {
+        while after < now {
+            let Ok(changes) = self.ledger.changes(after, BATCH) else { return self.read_ledger().await };
+            let Some(last) = changes.last() else { break };
+            after = last.revision;
+            for change in changes {
+                match change.event {
+                    Event::Put(ObjectId::Egress(name)) | Event::Deleted(ObjectId::Egress(name)) => {
+                        self.read_egress(&name);
+                    }
+                    Event::Attached { address, .. } | Event::Detached { had: Some((address, _)), .. } => {
+                        self.read_attachment(address);
+                    }
+                    _ => {}
+                }
+                consume_budget().await;
+            }
+        }
+        after
+    }
+
+    /// All attachments of an address are of one Pod: R21.1.
+    fn read_attachment(&mut self, address: IpAddr) {
+        let uid = self.ledger.read(|ledger| ledger.attachments_of(address).next().map(|(_, row)| row.pod.uid.clone()));
+        self.selection.put_attachment(address, uid);
+    }
+
+    /// What is written counts beside what the ledger has. Otherwise Pods would send from their Node's address while the
+    /// ledger is behind, or refuses their Egress.
+    fn read_egress(&mut self, name: &Name) {
+        let row = self.ledger.read(|ledger| {
+            let tables = ledger.tables();
+            tables.egresses().get(name).map(|row| (row.created.clone(), tables.egress_rest(name)))
+        });
+        let recorded = row.and_then(|(created, rest)| rule(created, &Rest::from_text(&rest).applied_to));
+        let written = self.written.get(name).filter(|written| recorded.as_ref() != Some(*written)).cloned();
+        let accepted = recorded.map(|recorded| Rule { is_accepted: true, ..recorded });
+        self.selection.put_egress(name, accepted.into_iter().chain(written).collect());
+    }
+
+    fn note(&mut self, sighting: Sighting) {
+        match sighting {
+            Sighting::Version { live, labels } => match &live.object {
+                Ok(Object::Namespace(it)) => self.selection.put_namespace(it.metadata.name.clone(), labels),
+                Ok(Object::Node(node)) => self.cluster.put_node(node),
+                Ok(Object::Pod(pod)) => self.note_pod(&live.uid, pod, labels),
+                Ok(Object::Egress(egress)) => {
+                    let name = &egress.metadata.name;
+                    let created =
+                        CreationKey { seconds: created_at(&egress.metadata), revision: 0, name: name.clone() };
+                    self.note_egress(name, rule(created, &egress.spec.applied_to));
+                }
+                _ => {}
+            },
+            Sighting::Gone { key, uid } => match key.kind {
+                Kind::Namespace => self.selection.delete_namespace(&key.name),
+                Kind::Node => self.cluster.delete_node(&key.name),
+                Kind::Pod => self.selection.delete_pod(&uid),
+                Kind::Egress => self.note_egress(&key.name, None),
+                Kind::IpPool | Kind::ExternalIpPool | Kind::StatefulSet => {}
+            },
+            Sighting::Listed(kind) => drop(self.unlisted.remove(&kind)),
+        }
+    }
+
+    fn note_egress(&mut self, name: &Name, written: Option<Rule>) {
+        match written {
+            Some(written) => self.written.insert(name.clone(), written),
+            None => self.written.remove(name),
+        };
+        self.read_egress(name);
+    }
+
+    fn note_pod(&mut self, uid: &Name, pod: &Pod, labels: Labels) {
+        let Some(node) = pod.spec.node_name.clone().filter(|_| !pod.spec.host_network) else { return };
+        let running = RunningPod {
+            uid: uid.clone(),
+            namespace: pod.metadata.namespace(),
+            node,
+            addresses: pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect(),
+            is_terminating: pod.metadata.deletion_timestamp.is_some(),
+            created: created_at(&pod.metadata),
+        };
+        self.selection.put_pod(running, labels);
+        if translate::pod_is_gone(pod) {
+            self.selection.delete_pod(uid);
+        }
+    }
+}
+
+fn created_at(metadata: &ObjectMeta) -> i64 {
+    metadata.creation_timestamp.map_or(0, jiff::Timestamp::as_second)
+}
+
+/// A rule that is not accepted yet. `None` if the Egress selects nothing.
+fn rule(created: CreationKey, applied_to: &AppliedTo) -> Option<Rule> {
+    let (namespaces, pods) = translate::egress_selectors(&created.name, applied_to)?;
+    Some(Rule { created, is_accepted: false, namespaces, pods })
+}

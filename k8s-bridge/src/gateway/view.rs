@@ -1,0 +1,120 @@
+//! Where the bridge and the Egress gateway of one replica meet. Either may begin and end without the other.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use holdfast_statemachine::Name;
+use tokio::sync::{mpsc, watch};
+
+use super::cluster::Cluster;
+use super::selection::PodAddress;
+use crate::status::{Realisation, Realisations};
+
+/// What has changed since the update before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Update {
+    /// Whether this replaces all earlier updates.
+    pub whole: bool,
+    /// Addresses of Pods, selected or not. An address with `None` is no longer known to be a Pod's.
+    pub pods: Vec<(IpAddr, Option<PodAddress>)>,
+    /// The cluster, if it has changed or the update is whole.
+    pub cluster: Option<Cluster>,
+}
+
+/// The latest term in which the gateway has published, and what was realised of each Egress then.
+pub(super) type Published = Option<(u64, BTreeMap<Name, Realisations>)>;
+
+/// The gateway's view of the Kubernetes API. A replica has one for all its terms.
+#[derive(Debug, Default)]
+pub struct GatewayView {
+    subscription: Mutex<Subscription>,
+    subscribed: watch::Sender<()>,
+    published: watch::Sender<Published>,
+}
+
+#[derive(Debug, Default)]
+struct Subscription {
+    updates: Option<mpsc::UnboundedSender<Update>>,
+    /// The number of the only [`Source`] that may send.
+    source: u64,
+    /// Whether this subscriber has had a whole update from that source.
+    has_whole: bool,
+}
+
+impl GatewayView {
+    /// Ends the former subscription, and begins another. The first update comes once this leader has listed all that it
+    /// needs. It is whole, and so is the first of each later leader session. A session that has ended sends nothing.
+    pub fn subscribe(&self) -> mpsc::UnboundedReceiver<Update> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut subscription = self.subscription();
+        subscription.updates = Some(sender);
+        subscription.has_whole = false;
+        self.subscribed.send_replace(());
+        receiver
+    }
+
+    /// Says what is realised of every address of every Egress. The bridge leaves the status of Egresses as it is until
+    /// the first call for its term, so that a change of the leader does not show there.
+    pub fn publish(&self, term: u64, realised: BTreeMap<(Name, IpAddr), Realisation>) {
+        let mut by_egress = BTreeMap::<Name, Realisations>::new();
+        for ((egress, address), realisation) in realised {
+            by_egress.entry(egress).or_default().insert(address, realisation);
+        }
+        self.published.send_modify(|published| {
+            if published.as_ref().is_none_or(|(latest, _)| *latest <= term) {
+                *published = Some((term, by_egress));
+            }
+        });
+    }
+
+    /// Follows what is published.
+    pub(super) fn published(&self) -> watch::Receiver<Published> {
+        self.published.subscribe()
+    }
+
+    /// Tells of each new subscriber.
+    pub(super) fn subscribed(&self) -> watch::Receiver<()> {
+        self.subscribed.subscribe()
+    }
+
+    /// Sends a change, or the whole to a subscriber that has not had it from this source.
+    pub(super) fn send(&self, source: u64, change: Update, whole: impl FnOnce() -> Update) {
+        let mut subscription = self.subscription();
+        let Some(updates) = subscription.updates.as_ref().filter(|_| subscription.source == source) else { return };
+        let update = if subscription.has_whole { change } else { whole() };
+        let has_news = update.cluster.is_some() || !update.pods.is_empty();
+        if has_news && updates.send(update).is_err() {
+            subscription.updates = None;
+        }
+        subscription.has_whole = true;
+    }
+
+    fn subscription(&self) -> MutexGuard<'_, Subscription> {
+        self.subscription.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The right of a leader session to send updates. Dropping it ends that at once, whereas the session's tasks may run on
+/// until they next wait. There is one at a time.
+pub struct Source {
+    /// Where the updates go.
+    pub view: Arc<GatewayView>,
+    pub(super) number: u64,
+}
+
+impl Source {
+    /// That of a leader session which begins.
+    pub fn new(view: Arc<GatewayView>) -> Source {
+        let number = view.subscription().source;
+        Source { view, number }
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        let mut subscription = self.view.subscription();
+        subscription.source += 1;
+        subscription.has_whole = false;
+    }
+}

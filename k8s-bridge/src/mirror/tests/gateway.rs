@@ -1,0 +1,122 @@
+//! The status of Egresses that agents realise.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
+use holdfast_statemachine::{Action, Name};
+use serde_json::{Value, json};
+
+use super::fixture::{CLUSTER, Fixture, egress, node, pool};
+use crate::gateway::{Overlaps, Realisation, Realised};
+use crate::ledger::Ledger;
+
+const WEB: &str = "egresses/web";
+
+/// The ledger has placed 1.1.1.2 of the Egress `web` on the Node `n`.
+fn placed() -> Fixture {
+    let fixture = Fixture::new();
+    fixture.create("externalippools/p", &pool());
+    fixture.ledger.apply(vec![node("n")]);
+    fixture.create(WEB, &egress("web"));
+    fixture
+}
+
+fn publish(fixture: &Fixture, term: u64, state: Realised) {
+    let key = ("web".into(), "1.1.1.2".parse().expect("is an address"));
+    fixture.gateway.publish(term, BTreeMap::from([(key, Realisation { since: term * 1_000, state })]));
+}
+
+fn on(node: &str) -> Realised {
+    Realised::On(node.into())
+}
+
+/// The Egress once every task rests. The clock is stopped, and goes on only then.
+async fn at_rest(fixture: &Fixture) -> Value {
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    fixture.api.get(WEB)
+}
+
+/// The Node and the last condition.
+async fn shown(fixture: &Fixture) -> String {
+    let web = at_rest(fixture).await;
+    let last = web["status"]["conditions"].as_array().and_then(|all| all.last()).expect("has conditions");
+    let parts = [&web["status"]["egressNode"], &last["type"], &last["status"], &last["message"]];
+    parts.map(|part| part.as_str().expect("is a text")).join(" ").trim().to_owned()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_follows_what_is_published() {
+    let mut fixture = placed();
+    fixture.start_with_gateway(1);
+    assert_eq!(at_rest(&fixture).await["status"], Value::Null);
+    for (state, expected) in [
+        (Realised::Unplaced, "IPAssigned False 1.1.1.2 is not carried yet: no agent has confirmed it"),
+        (on("former"), "former IPAssigned True carried by Node former"),
+        (Realised::Pending("it moves".into()), "IPAssigned False 1.1.1.2 is not carried yet: it moves"),
+        (Realised::Blocked("a host answers".into()), "IPAssigned False 1.1.1.2 is not carried: a host answers"),
+        (on("n"), "n IPAssigned True carried by Node n"),
+    ] {
+        publish(&fixture, 1, state);
+        assert_eq!(shown(&fixture).await, expected);
+    }
+    fixture.ledger.apply(vec![Action::PutSessions(PutSessions { liveness: Liveness::Session, sessions: Vec::new() })]);
+    publish(&fixture, 1, Realised::Unplaced);
+    assert_eq!(shown(&fixture).await, "IPAssigned False no Node can carry 1.1.1.2: 1 NoAgent");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_static_egress_shows_its_addresses_and_their_nodes() {
+    let mut fixture = Fixture::new();
+    let mut web = egress("web");
+    web["spec"] = json!({"appliedTo": {}, "egressIPs": ["1.1.1.1", "1.1.1.2"]});
+    fixture.create(WEB, &web);
+    publish(&fixture, 1, on("n"));
+    fixture.start_with_gateway(1);
+    let expected = "n IPAssigned False 1 of 2; 1.1.1.1 is not carried yet: no agent has confirmed it";
+    assert_eq!(shown(&fixture).await, expected);
+    let web = fixture.api.get(WEB);
+    assert_eq!(web["status"]["egressIP"], "1.1.1.2");
+    assert_eq!(web["status"]["egressIPs"], json!([{"ip": "1.1.1.1", "node": ""}, {"ip": "1.1.1.2", "node": "n"}]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_writes_only_what_differs() {
+    let overlaps = || Overlaps::from([("web".into(), BTreeSet::from([Name::from("first")]))]);
+    let mut fixture = placed();
+    fixture.start_with_gateway(1).put_overlaps(overlaps());
+    publish(&fixture, 1, on("n"));
+    assert_eq!(shown(&fixture).await, "n AppliedToAll False Pods that it selects use the older Egress first");
+    let before = fixture.api.get(WEB);
+    let findings = fixture.start_with_gateway(2);
+    fixture.show(WEB);
+    publish(&fixture, 1, Realised::Unplaced);
+    assert_eq!(at_rest(&fixture).await, before, "nothing is published in this term");
+    publish(&fixture, 2, on("n"));
+    assert_eq!(at_rest(&fixture).await, before, "the Pods are not listed");
+    findings.put_overlaps(overlaps());
+    assert_eq!(at_rest(&fixture).await, before);
+    findings.put_overlaps(Overlaps::new());
+    assert_eq!(shown(&fixture).await, "n IPAssigned True carried by Node n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_leader_leaves_the_status_of_a_later_term_alone() {
+    let mut fixture = placed();
+    fixture.start_with_gateway(1);
+    publish(&fixture, 1, on("n"));
+    assert_eq!(at_rest(&fixture).await["status"]["holdfast"]["term"], 1);
+    let newer = fixture.api.put(WEB, |web| web["status"]["holdfast"]["term"] = 2.into());
+    publish(&fixture, 1, Realised::Unplaced);
+    assert_eq!(at_rest(&fixture).await, newer);
+}
+
+#[tokio::test]
+async fn an_export_does_not_claim_that_a_decision_is_realised() {
+    let fixture = placed();
+    let session = Session { boot: "boot".into(), lease: 3_000, state: SessionState::Active };
+    let sessions = vec![("n".into(), Some(session))];
+    fixture.ledger.apply(vec![Action::PutSessions(PutSessions { liveness: Liveness::Session, sessions })]);
+    let list = json!(fixture.ledger.read(|ledger| crate::status::list(ledger, CLUSTER)));
+    assert_eq!(list["items"][0]["status"]["conditions"][1]["status"], "Unknown");
+}

@@ -1,0 +1,82 @@
+//! `status` of an Egress that agents realise. It shows which Nodes carry its addresses, and not which ones should.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use holdfast_statemachine::row::EgressRow;
+use holdfast_statemachine::{Ledger, Millis, Name};
+
+use super::egress::{allocated, counted, unallocated, unplaced};
+use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
+use crate::reasons::{ConditionReason, ConditionType};
+
+/// What is realised of one address of an Egress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Realisation {
+    /// Since when this is so, in milliseconds since the Unix epoch.
+    pub since: Millis,
+    /// What is so.
+    pub state: Realised,
+}
+
+/// Which Node carries an address, or why none does. The texts are whole clauses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Realised {
+    /// The agent of this Node carries it.
+    On(Name),
+    /// The ledger has no Node for it, and explains why.
+    Unplaced,
+    /// It is only a matter of time.
+    Pending(String),
+    /// Somebody has to look after it.
+    Blocked(String),
+}
+
+/// What is realised of each address of one Egress.
+pub type Realisations = BTreeMap<IpAddr, Realisation>;
+
+/// `status`, as the leader of `term` sees it. Its singular fields show the first address that is carried.
+pub fn realised_status(
+    ledger: &Ledger,
+    row: &EgressRow,
+    realised: &Realisations,
+    cluster: &str,
+    term: u64,
+) -> EgressStatus {
+    let is_static = row.items.iter().all(|item| item.pool.is_none());
+    let (mut shown, mut why) = (Vec::new(), Vec::new());
+    for ip in row.items.iter().filter_map(|item| if is_static { item.asked } else { item.granted() }) {
+        let mut node = Name::default();
+        match realised.get(&ip).map(|it| &it.state) {
+            Some(Realised::On(carrier)) => node = Name::clone(carrier),
+            Some(Realised::Pending(text)) => why.push(format!("{ip} is not carried yet: {text}")),
+            Some(Realised::Blocked(text)) => why.push(format!("{ip} is not carried: {text}")),
+            // The gateway may be a moment behind the ledger.
+            _ if is_static || ledger.tables().placements().contains_key(&ip) => {
+                why.push(format!("{ip} is not carried yet: no agent has confirmed it"));
+            }
+            _ => why.push(unplaced(ledger, ip)),
+        }
+        shown.push(EgressAddress { ip, node });
+    }
+    let total = row.items.len();
+    why.extend(unallocated(shown.len(), total));
+    let carried: Vec<&EgressAddress> = shown.iter().filter(|it| !it.node.is_empty()).collect();
+    let at = realised.values().map(|it| it.since).max().unwrap_or(row.stamp.at);
+    let assigned = if why.is_empty() {
+        let nodes: Vec<&str> = carried.iter().map(|it| &*it.node).collect();
+        let message = format!("carried by Node{} {}", if total == 1 { "" } else { "s" }, nodes.join(", "));
+        Condition::new(ConditionType::IPAssigned, true, at, ConditionReason::ASSIGNED, message)
+    } else {
+        let message = counted(carried.len(), total, why.into_iter());
+        Condition::new(ConditionType::IPAssigned, false, at, ConditionReason::ASSIGNMENT_ERROR, message)
+    };
+    let (egress_node, egress_ip) = carried.first().map(|it| (it.node.clone(), it.ip.to_string())).unwrap_or_default();
+    EgressStatus {
+        egress_node,
+        egress_ip,
+        egress_ips: shown,
+        conditions: if is_static { vec![assigned] } else { vec![allocated(ledger, row), assigned] },
+        holdfast: Holdfast { cluster: cluster.into(), index: row.stamp.index, term: Some(term) },
+    }
+}

@@ -1,0 +1,21 @@
+//! What an informer has seen, for whoever keeps an index of its own.
+
+use std::sync::Arc;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::Labels;
+
+use super::live::Live;
+use crate::key::Key;
+use crate::objects::Kind;
+
+/// One thing that an informer has seen. Those of one kind come in the order of its watch.
+#[derive(Debug)]
+pub enum Sighting {
+    /// A version of an object, with its labels. The cache does not keep those of Pods.
+    Version { live: Arc<Live>, labels: Labels },
+    /// An object is no longer shown.
+    Gone { key: Key, uid: Name },
+    /// A list of this kind is complete.
+    Listed(Kind),
+}

@@ -1,0 +1,41 @@
+//! Tells a LAN where an address is, and asks it. The CNI plugin does so for Pods, and the agent for Egresses.
+
+pub mod frame;
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use nix::ifaddrs::getifaddrs;
+use nix::libc::ARPHRD_ETHER;
+use nix::sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, sendto, socket};
+
+/// Sends frames in the network namespace in which it was opened. Closing it takes the kernel some milliseconds.
+pub struct Lan(OwnedFd);
+
+/// Makes a frame from an interface's MAC address, and an IP address.
+pub type Frame = fn([u8; 6], IpAddr) -> io::Result<Vec<u8>>;
+
+impl Lan {
+    /// Needs the capability `NET_RAW`.
+    pub fn open() -> io::Result<Lan> {
+        Ok(Lan(socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?))
+    }
+
+    /// Sends each frame on its interface, and returns the first error.
+    pub fn send<'a>(&self, frames: impl IntoIterator<Item = (&'a str, Frame, IpAddr)>) -> io::Result<()> {
+        let links = getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?)));
+        // Only Ethernet has neighbours that remember a MAC address.
+        let links: Vec<(String, LinkAddr)> = links.filter(|(_, link)| link.hatype() == ARPHRD_ETHER).collect();
+        let mut result = Ok(());
+        for (interface, frame, address) in frames {
+            if let Some((_, link)) = links.iter().find(|(name, _)| name == interface)
+                && let Some(mac) = link.addr()
+            {
+                result =
+                    result.and(sendto(self.0.as_raw_fd(), &frame(mac, address)?, link, MsgFlags::empty()).map(drop));
+            }
+        }
+        Ok(result?)
+    }
+}

@@ -1,0 +1,95 @@
+//! What becomes of each Pod's traffic on this Node.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use ipnet::IpNet;
+
+use super::options::GatewayOptions;
+use super::orders::Orders;
+use super::ways::{Exit, uplinks};
+use crate::kernel::ip::Networks;
+use crate::kernel::network::Network;
+
+/// Link-local, multicast and broadcast destinations.
+const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "ff00::/8"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    LeftAlone,
+    Dropped,
+    /// It goes to its Egress Node.
+    Tunnelled,
+    /// It leaves from here, with this source.
+    Translated(IpAddr),
+}
+
+pub struct Pod<'a> {
+    pub route: &'a v1::PodRoute,
+    pub is_local: bool,
+    pub fate: Fate,
+}
+
+pub struct Plan<'a> {
+    pub options: &'a GatewayOptions,
+    pub orders: &'a Orders,
+    pub network: &'a Network,
+    /// The addresses that traffic leaves from.
+    pub exits: BTreeMap<IpAddr, Exit>,
+    pub pods: BTreeMap<IpAddr, Pod<'a>>,
+    /// The destinations to which traffic is left alone.
+    pub internal: Networks,
+    /// The addresses that need a lease.
+    pub fenced: Networks,
+    pub uplinks: Vec<String>,
+}
+
+impl<'a> Plan<'a> {
+    pub fn new(
+        node: &str,
+        options: &'a GatewayOptions,
+        orders: &'a Orders,
+        network: &'a Network,
+        exits: BTreeMap<IpAddr, Exit>,
+    ) -> Plan<'a> {
+        let pod = |route: &'a v1::PodRoute| {
+            let fate = match route.source.parse() {
+                _ if !route.selected => Fate::LeftAlone,
+                Ok(_) if route.egress_node != node => Fate::Tunnelled,
+                Ok(source) if exits.contains_key(&source) => Fate::Translated(source),
+                _ => Fate::Dropped,
+            };
+            Pod { route, is_local: route.node == node, fate }
+        };
+        let pods = orders.routes.iter().map(|(address, route)| (*address, pod(route))).collect();
+        let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
+        let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
+        let internal = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
+        // An address may outlive its pool. A pool that has an address of the Node by mistake must not cut the Node off.
+        let held = exits.keys().copied().map(IpNet::from).chain(network.ours().map(|it| it.network));
+        let fenced = orders.pools.iter().copied().chain(held).collect();
+        let of_nodes = network.theirs().map(|it| it.network.addr()).chain(orders.nodes.values().flatten().copied());
+        let is_held = |address: &IpAddr| {
+            orders.assignments.get(address).is_some_and(|it| it.epoch != 0) && exits.contains_key(address)
+        };
+        let fenced = of_nodes.filter(|address| !is_held(address)).fold(fenced, Networks::without);
+        let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
+        let shown = network.theirs().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
+        let uplinks = uplinks(network, shown.chain(exits.values().map(|exit| exit.link)));
+        let uplinks = uplinks.iter().map(|link| network.links[link].name.clone()).collect();
+        Plan { options, orders, network, exits, pods, internal, fenced, uplinks }
+    }
+
+    pub fn local_pods(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
+        self.pods.iter().filter(|(_, pod)| pod.is_local).map(|(address, pod)| (*address, pod))
+    }
+
+    /// The Pods whose traffic leaves from here, each with its source.
+    pub fn translated(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>, IpAddr)> {
+        self.pods.iter().filter_map(|(address, pod)| match pod.fate {
+            Fate::Translated(source) => Some((*address, pod, source)),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,100 @@
+//! Addresses of either family.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::IpNet;
+use netlink_packet_route::AddressFamily;
+
+pub type Mac = [u8; 6];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    pub const BOTH: [Family; 2] = [Family::V4, Family::V6];
+
+    pub fn of(address: IpAddr) -> Family {
+        if address.is_ipv4() { Family::V4 } else { Family::V6 }
+    }
+
+    pub fn from_netlink(family: AddressFamily) -> Option<Family> {
+        Family::BOTH.into_iter().find(|it| it.netlink() == family)
+    }
+
+    pub fn netlink(self) -> AddressFamily {
+        self.pick(AddressFamily::Inet, AddressFamily::Inet6)
+    }
+
+    pub fn pick<T>(self, v4: T, v6: T) -> T {
+        if self == Family::V4 { v4 } else { v6 }
+    }
+
+    /// The length of an address in bytes.
+    pub fn width(self) -> u32 {
+        self.pick(4, 16)
+    }
+
+    /// The destination of a default route.
+    pub fn everything(self) -> IpNet {
+        IpNet::new_assert(self.pick(Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()), 0)
+    }
+}
+
+pub fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().into(),
+        IpAddr::V6(address) => address.octets().into(),
+    }
+}
+
+pub fn from_octets(octets: &[u8]) -> Option<IpAddr> {
+    let v6 = |_| <[u8; 16]>::try_from(octets).map(IpAddr::from);
+    <[u8; 4]>::try_from(octets).map(IpAddr::from).or_else(v6).ok()
+}
+
+/// A set of addresses, as networks in order that do not overlap.
+#[derive(Clone, Debug, Default)]
+pub struct Networks(Vec<IpNet>);
+
+impl Networks {
+    pub fn contains(&self, address: IpAddr) -> bool {
+        let behind = self.0.partition_point(|network| network.network() <= address);
+        behind > 0 && self.0[behind - 1].contains(&address)
+    }
+
+    pub fn of(&self, family: Family) -> impl Iterator<Item = IpNet> {
+        self.0.iter().copied().filter(move |network| Family::of(network.addr()) == family)
+    }
+
+    pub fn without(mut self, address: IpAddr) -> Networks {
+        while let Some(at) = self.0.iter().position(|network| network.contains(&address)) {
+            // A single address has no halves.
+            let halves = self.0[at].subnets(self.0[at].prefix_len() + 1).into_iter().flatten();
+            self.0.splice(at..=at, halves);
+        }
+        self
+    }
+}
+
+impl FromIterator<IpNet> for Networks {
+    fn from_iter<T: IntoIterator<Item = IpNet>>(networks: T) -> Networks {
+        let mut networks: Vec<IpNet> = networks.into_iter().map(|network| network.trunc()).collect();
+        networks.sort_unstable();
+        networks.dedup_by(|later, earlier| earlier.contains(&*later));
+        Networks(networks)
+    }
+}
+
+#[test]
+fn networks_have_their_addresses_but_those_taken_out() {
+    let networks = ["10.0.0.8/30", "fd00::/64", "10.0.0.9/28", "10.0.0.20/32"];
+    let networks: Networks = networks.into_iter().map(|it| it.parse().expect("a CIDR")).collect();
+    let networks = networks.without([10, 0, 0, 5].into());
+    for last in 0..32 {
+        assert_eq!(networks.contains([10, 0, 0, last].into()), (last < 16 && last != 5) || last == 20, "{last}");
+    }
+    assert!(networks.contains("fd00::7".parse().expect("an address")));
+}

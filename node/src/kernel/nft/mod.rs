@@ -1,0 +1,13 @@
+//! nftables. The numbers are those of Linux's `include/uapi/linux/netfilter/nf_tables.h`.
+//!
+//! A [`Table`] says what is wanted, [`Present`] what the kernel has, and a [`Transaction`] makes the two equal at once.
+
+mod present;
+mod rule;
+mod table;
+mod transaction;
+
+pub use present::{Count, Present, counters};
+pub use rule::{Field, Rule};
+pub use table::{Hook, SetKind, Table, TableId, Value};
+pub use transaction::Transaction;

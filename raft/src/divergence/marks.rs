@@ -1,0 +1,49 @@
+//! The rows of this replica at the latest mark in the log.
+
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::store::{RowDigests, SnapshotScan};
+
+/// How long the rows of a mark can be asked for. They take memory until then.
+pub(super) const KEPT: Duration = Duration::from_mins(1);
+
+type Rows = Result<Arc<RowDigests>, String>;
+/// Rows are read when they are first asked for, so a mark that is applied again after a restart costs nothing.
+type LazyRows = LazyLock<Rows, Box<dyn FnOnce() -> Rows + Send>>;
+
+/// The rows of this replica at the latest mark in the log.
+#[derive(Debug, Default)]
+pub(crate) struct Marks(Mutex<Option<Mark>>);
+
+#[derive(Debug)]
+struct Mark {
+    index: u64,
+    applied: Instant,
+    rows: Arc<LazyRows>,
+}
+
+impl Marks {
+    /// A mark was applied, and this scan began there.
+    pub(crate) fn applied(&self, index: u64, scan: SnapshotScan) {
+        let read = move || RowDigests::read(scan).map(Arc::new).map_err(|error| error.to_string());
+        *self.lock() = Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
+    }
+
+    /// The rows at a mark that is applied.
+    pub(super) async fn rows(&self, index: u64) -> Rows {
+        let rows = self.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
+        let rows = rows.ok_or_else(|| format!("it has not kept its rows of entry {index}"))?;
+        let read = tokio::task::spawn_blocking(move || LazyRows::force(&rows).clone());
+        read.await.map_err(|panicked| panicked.to_string())?
+    }
+
+    /// Forgets a mark that is too old.
+    pub(super) fn expire(&self) {
+        self.lock().take_if(|mark| mark.applied.elapsed() > KEPT);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Mark>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,166 @@
+//! The leader puts a mark into the log, and compares the rows that the members have there.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_api::raft::v1 as pb;
+use holdfast_statemachine::Key;
+use holdfast_statemachine::store::RowDigests;
+use tokio::sync::{Mutex, watch};
+
+use super::marks::Marks;
+use crate::applied::Applied;
+use crate::deadline::millis_until;
+use crate::disk::Watermark;
+use crate::election::Leadership;
+use crate::members::Members;
+use crate::peer::{Peers, wire};
+use crate::types::{NodeId, Proposal, Raft};
+
+/// The rows of one answer. They fit into a message even with the longest keys.
+const PAGE_ROWS: usize = 2_048;
+
+/// Compares the rows of all members as leader, and lists this replica's own.
+pub(crate) struct RowSurvey {
+    pub(crate) node: NodeId,
+    pub(crate) raft: Raft,
+    pub(crate) members: Members,
+    pub(crate) peers: Peers,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) watermark: Arc<Watermark>,
+    pub(crate) applied: watch::Receiver<Applied>,
+    pub(crate) marks: Arc<Marks>,
+    /// Held during a comparison, because a member keeps only the latest mark.
+    pub(crate) turn: Mutex<()>,
+}
+
+impl RowSurvey {
+    /// Compares each member with the majority, or with the first one that answers if there is no majority.
+    pub(super) async fn compare(&self, deadline: Instant) -> Result<pb::CompareResponse, String> {
+        let turn = tokio::time::timeout_at(deadline.into(), self.turn.lock()).await;
+        let _turn = turn.map_err(|_| "another comparison is in progress".to_owned())?;
+        let index = before(deadline, self.mark()).await?;
+        let members = self.members.all();
+        // A member that is silent leaves time for the rows of those that differ.
+        let halfway = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+        let asked: Vec<_> = members.iter().map(|(node, ..)| self.ask(*node, index, None, halfway)).collect();
+        let digests: Vec<Result<Bytes, String>> =
+            join_all(asked).await.into_iter().map(|answer| answer.map(|answer| answer.digest)).collect();
+        let voters: Vec<usize> = (0..members.len()).filter(|at| members[*at].2).collect();
+        let majority = voters.iter().copied().find(|at| {
+            let alike = voters.iter().filter(|other| digests[**other] == digests[*at]);
+            digests[*at].is_ok() && alike.count() > voters.len() / 2
+        });
+        let reference = majority.or_else(|| digests.iter().position(Result::is_ok)).unwrap_or(0);
+        let mut compared = Vec::new();
+        for ((node, member, _), digest) in members.iter().zip(&digests) {
+            let mut difference = None;
+            if digest.is_ok() && *digest != digests[reference] {
+                let (other, known, _) = &members[reference];
+                let whose = if majority.is_some() { "the majority" } else { known.name.as_str() };
+                let rows = self.differing(*node, *other, index, deadline).await;
+                let rows = rows.map_or_else(|why| format!("its rows are not known: {why}"), |keys| describe(&keys));
+                difference = Some(format!("at entry {index} its ledger differs from that of {whose}; {rows}"));
+            }
+            let unknown = digest.as_ref().err().cloned();
+            compared.push(pb::ComparedMember { node: *node, name: member.name.clone(), difference, unknown });
+        }
+        Ok(pb::CompareResponse { index, members: compared, has_majority: majority.is_some() })
+    }
+
+    /// This replica's answer about its rows at a mark, once it has applied that.
+    pub(crate) async fn list(
+        &self,
+        index: u64,
+        after: Option<Bytes>,
+        deadline: Instant,
+    ) -> Result<pb::RowsResponse, String> {
+        let mut applied = self.applied.clone();
+        let read = async {
+            // An error means that the replica stops, and then it has no such mark.
+            drop(applied.wait_for(|applied| applied.index() >= Some(index)).await);
+            self.marks.rows(index).await
+        };
+        let all = before(deadline, read).await?;
+        let mut answer = pb::RowsResponse { digest: wire::digest(all.sum()), rows: Vec::new() };
+        if let Some(after) = after {
+            let behind = all.0.range::<Vec<u8>, _>((Bound::Excluded(after.to_vec()), Bound::Unbounded));
+            for (key, digest) in behind.take(PAGE_ROWS) {
+                answer.rows.push(pb::rows_response::Row { key: key.clone().into(), digest: wire::digest(*digest) });
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn mark(&self) -> Result<u64, String> {
+        if self.leadership.term().is_none() || self.leadership.is_transferring() {
+            return Err("the replica asked does not lead".to_owned());
+        }
+        self.watermark.admit(&[]).map_err(|error| error.to_string())?;
+        let written = self.raft.client_write(Proposal::mark()).await;
+        written.map(|written| written.log_id.index).map_err(|error| error.to_string())
+    }
+
+    async fn differing(&self, a: NodeId, b: NodeId, index: u64, deadline: Instant) -> Result<BTreeSet<Key>, String> {
+        let (ours, theirs) = (self.fetch(a, index, deadline).await?, self.fetch(b, index, deadline).await?);
+        tokio::task::spawn_blocking(move || ours.differing(&theirs)).await.map_err(|panicked| panicked.to_string())
+    }
+
+    async fn fetch(&self, node: NodeId, index: u64, deadline: Instant) -> Result<RowDigests, String> {
+        let (mut all, mut after) = (RowDigests::default(), Bytes::new());
+        loop {
+            let page = self.ask(node, index, Some(after), deadline).await?.rows;
+            let Some(last) = page.last() else { return Ok(all) };
+            after = last.key.clone();
+            all.0.extend(page.iter().filter_map(|row| Some((row.key.to_vec(), wire::digest_of(&row.digest)?))));
+        }
+    }
+
+    async fn ask(
+        &self,
+        node: NodeId,
+        index: u64,
+        after: Option<Bytes>,
+        deadline: Instant,
+    ) -> Result<pb::RowsResponse, String> {
+        if node == self.node {
+            return self.list(index, after, deadline).await;
+        }
+        let member = self.members.get(node).ok_or_else(|| "it is no member any more".to_owned())?;
+        let mut client = self.peers.bulk(&member.address).map_err(|status| status.message().to_owned())?;
+        let route = Some(self.peers.route(node));
+        let request = pb::RowsRequest { route, index, timeout_ms: millis_until(deadline), after };
+        let answer = async {
+            let answer = match client.rows(request.clone()).await {
+                // The connection may be one that a restart of the member broke. The next call connects anew.
+                Err(_) => client.rows(request).await,
+                answer => answer,
+            };
+            answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+        };
+        before(deadline, answer).await
+    }
+}
+
+/// Gives work up at a deadline. The work is boxed, because the futures of gRPC calls are large.
+pub(super) fn before<T>(
+    deadline: Instant,
+    work: impl Future<Output = Result<T, String>>,
+) -> impl Future<Output = Result<T, String>> {
+    let timed = tokio::time::timeout_at(deadline.into(), Box::pin(work));
+    async move { timed.await.map_err(|_| "no answer in time".to_owned())? }
+}
+
+/// Names the first row that differs. The clock counts changes and so differs with most rows, which says little.
+fn describe(keys: &BTreeSet<Key>) -> String {
+    let Some(first) = keys.iter().find(|key| **key != Key::Clock(())).or(keys.first()) else {
+        return "a stored key names no row".to_owned();
+    };
+    let mut kinds: Vec<&str> = keys.iter().map(Key::kind).collect();
+    kinds.dedup();
+    format!("rows of these kinds differ: {}; {} in all, first {first:?}", kinds.join(", "), keys.len())
+}

@@ -1,0 +1,34 @@
+//! Committed entries of the log, as an archive keeps them.
+
+use holdfast_statemachine::codec::{self, Kind};
+
+use super::store::LogStore;
+use crate::error::Error;
+use crate::types::Entry;
+
+/// Committed entries that follow one another.
+#[derive(Clone, Debug)]
+pub struct Segment {
+    /// The index of the first entry.
+    pub first: u64,
+    /// The index of the last entry.
+    pub last: u64,
+    /// The entries, with a checksum.
+    pub bytes: Vec<u8>,
+}
+
+impl Segment {
+    /// Some entries from `first` on that are applied. `None` if the log does not have the first one.
+    pub(crate) fn read(log: &LogStore, first: u64, applied: u64) -> Result<Option<Segment>, Error> {
+        let entries = log.batch(first, applied + 1)?;
+        if entries.first().is_none_or(|entry| entry.log_id.index != first) {
+            return Ok(None);
+        }
+        let bytes = codec::encode(Kind::LogSegment, &entries).map_err(|error| Error::entry(first, error))?;
+        Ok(Some(Segment { first, last: first + entries.len() as u64 - 1, bytes }))
+    }
+
+    pub(crate) fn entries(&self) -> Result<Vec<Entry>, Error> {
+        codec::decode(Kind::LogSegment, &self.bytes).map_err(|error| Error::entry(self.first, error))
+    }
+}

@@ -1,0 +1,51 @@
+//! What a snapshot file has, for people and for archives.
+
+use std::path::Path;
+
+use holdfast_statemachine::{Revision, Rules, snapshot};
+use serde::Serialize;
+
+use super::directory::meta_of;
+use crate::error::Error;
+
+/// What a snapshot file has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Contents {
+    /// The index of its last entry.
+    pub index: u64,
+    /// The ledger's revision there.
+    pub revision: Revision,
+    /// The digest of the rows, in hexadecimal.
+    pub digest: String,
+    /// How many rows there are.
+    pub rows: u64,
+    /// How many changes the history has.
+    pub changes: u64,
+    /// The rules in force.
+    pub rules: Rules,
+    /// The names of the members, ascending.
+    pub members: Vec<String>,
+    /// The file's size.
+    pub bytes: u64,
+}
+
+impl Contents {
+    /// Reads a whole file, and refuses it if any byte is not as it was written.
+    pub fn read(file: &Path) -> Result<Contents, Error> {
+        let info = snapshot::verify(file).map_err(|error| Error::store(file.display().to_string(), error))?;
+        let position = meta_of(&info)?;
+        let nodes = position.last_membership.membership().nodes();
+        let mut members: Vec<String> = nodes.map(|(_, member)| member.name.clone()).collect();
+        members.sort();
+        Ok(Contents {
+            index: position.last_log_id.map_or(0, |id| id.index),
+            revision: info.revision,
+            digest: format!("{:032x}", info.meta.digest),
+            rows: info.meta.rows,
+            changes: info.meta.history.count(),
+            rules: info.meta.rules,
+            members,
+            bytes: file.metadata().map_err(Error::io("read", file))?.len(),
+        })
+    }
+}

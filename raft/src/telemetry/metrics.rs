@@ -1,0 +1,152 @@
+//! The counters and histograms of a replica.
+
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::change::MoveReason;
+use holdfast_statemachine::{Applied, Event};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+
+/// The name and the value of one label.
+type Label = [(&'static str, String); 1];
+
+/// Their counters exist from the start, because Prometheus sees no increase in the first sample of a series.
+const MOVE_REASONS: [MoveReason; 11] = [
+    MoveReason::Homeless,
+    MoveReason::NodeNotReady,
+    MoveReason::NodeGone,
+    MoveReason::NodeMismatch,
+    MoveReason::OverCapacity,
+    MoveReason::NodeDrained,
+    MoveReason::Pin,
+    MoveReason::Rebalance,
+    MoveReason::Recomputed,
+    MoveReason::AddressGone,
+    MoveReason::NoAgent,
+];
+
+/// What a replica has counted and timed since its start. Histograms are in seconds.
+#[derive(Debug)]
+pub struct Metrics {
+    /// Leaders whose first entry was applied here.
+    pub leader_changes: Counter,
+    /// Proposals made here that have no answer yet.
+    pub proposals_pending: Gauge,
+    /// Those that ended in an error.
+    pub proposals_failed: Counter,
+    /// How long the others took.
+    pub proposal: Histogram,
+    /// Commands applied, whatever their outcome.
+    pub commands_applied: Counter,
+    /// Those that a rule refused.
+    pub commands_refused: Counter,
+    /// Readers that got no read index.
+    pub read_indexes_failed: Counter,
+    /// From an append until it is synced.
+    pub log_sync: Histogram,
+    /// Applying one entry.
+    pub apply: Histogram,
+    /// Taking a snapshot.
+    pub snapshot_take: Histogram,
+    /// Sending one, until the receiver has installed it.
+    pub snapshot_send: Histogram,
+    /// Installing one.
+    pub snapshot_install: Histogram,
+    /// Snapshots that could not be taken.
+    pub snapshots_failed: Counter,
+    /// From sending an append until its answer, by `member`.
+    pub peer_round_trip: Family<Label, Histogram>,
+    /// Egress addresses that came to a Node or left it, by `reason`.
+    pub moves: Family<Label, Counter>,
+}
+
+/// From 0.25 ms to 8 s.
+fn short() -> Histogram {
+    Histogram::new(exponential_buckets(0.000_25, 2.0, 16))
+}
+
+/// From 10 ms to 11 minutes.
+fn long() -> Histogram {
+    Histogram::new(exponential_buckets(0.01, 4.0, 9))
+}
+
+impl Default for Metrics {
+    fn default() -> Metrics {
+        let metrics = Metrics {
+            leader_changes: Counter::default(),
+            proposals_pending: Gauge::default(),
+            proposals_failed: Counter::default(),
+            proposal: short(),
+            commands_applied: Counter::default(),
+            commands_refused: Counter::default(),
+            read_indexes_failed: Counter::default(),
+            log_sync: short(),
+            apply: short(),
+            snapshot_take: long(),
+            snapshot_send: long(),
+            snapshot_install: long(),
+            snapshots_failed: Counter::default(),
+            peer_round_trip: Family::new_with_constructor(short),
+            moves: Family::default(),
+        };
+        for why in MOVE_REASONS {
+            metrics.moved(why, 0);
+        }
+        metrics
+    }
+}
+
+impl Metrics {
+    /// Counts what an entry did.
+    pub(crate) fn applied(&self, applied: &Applied, took: Duration) {
+        self.apply.observe(took.as_secs_f64());
+        self.commands_applied.inc_by(applied.outcomes.len() as u64);
+        self.commands_refused.inc_by(applied.outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64);
+        for change in &applied.changes {
+            if let Event::Placed { why, .. } | Event::Unplaced { why, .. } = change.event {
+                self.moved(why, 1);
+            }
+        }
+    }
+
+    fn moved(&self, why: MoveReason, addresses: u64) {
+        self.moves.get_or_create(&[("reason", format!("{why:?}"))]).inc_by(addresses);
+    }
+
+    /// The round trips to the member of this name.
+    pub(crate) fn round_trip(&self, member: &str) -> Histogram {
+        self.peer_round_trip.get_or_create_owned(&[("member", member.to_owned())])
+    }
+
+    /// Counts a proposal as pending.
+    pub(crate) fn proposing(&self) -> Pending<'_> {
+        self.proposals_pending.inc();
+        Pending { metrics: self, since: Instant::now() }
+    }
+}
+
+/// A proposal that is pending until it ends, or until its caller gives up.
+pub(crate) struct Pending<'a> {
+    metrics: &'a Metrics,
+    since: Instant,
+}
+
+impl Pending<'_> {
+    /// Counts how it ended.
+    pub(crate) fn end<T, E>(self, result: Result<T, E>) -> Result<T, E> {
+        if result.is_ok() {
+            self.metrics.proposal.observe(self.since.elapsed().as_secs_f64());
+        } else {
+            self.metrics.proposals_failed.inc();
+        }
+        result
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        self.metrics.proposals_pending.dec();
+    }
+}

@@ -1,0 +1,129 @@
+//! Keeps the archive up to date while this replica leads. No write of the group waits for it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_raft::{Contents, Node};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::error::ArchiveError;
+use super::folder::Folder;
+use super::location::Location;
+use super::progress::Progress;
+
+/// The pause between two rounds. The entries of about this time are lost with a group whose log is archived.
+const ROUND: Duration = Duration::from_secs(1);
+/// The pause after a failure.
+const RETRY: Duration = Duration::from_secs(5);
+/// A snapshot that was asked for and is not there after this long is asked for again.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
+
+/// What is archived, and where.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The archive.
+    pub location: Location,
+    /// Whether the log is archived, too.
+    pub log: bool,
+    /// A snapshot is taken when the archive's newest one is this old.
+    pub period: Duration,
+    /// How many snapshots stay; at least 1.
+    pub keep: usize,
+    /// No snapshot is taken for the archive while fewer bytes are free on this replica's disk.
+    pub disk_watermark: u64,
+}
+
+/// Keeps the archive up to date while this replica leads.
+pub struct Archiver {
+    node: Node,
+    options: Options,
+    progress: Arc<Progress>,
+    /// When a snapshot was asked for that is not archived yet.
+    asked: Option<Instant>,
+}
+
+impl Archiver {
+    /// Begins to archive, for as long as the process runs.
+    pub fn spawn(node: Node, options: Options) -> Arc<Progress> {
+        let progress = Arc::new(Progress::default());
+        tokio::spawn(Archiver { node, options, progress: progress.clone(), asked: None }.run());
+        progress
+    }
+
+    async fn run(mut self) {
+        let mut leads = self.node.leadership();
+        while leads.wait_for(Option::is_some).await.is_ok() {
+            let pause = if let Err(error) = self.during_term().await {
+                warn!(%error, "the archive is not up to date; trying again");
+                self.progress.failed();
+                RETRY
+            } else {
+                ROUND
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Lists the archive first, because other leaders have written to it.
+    async fn during_term(&mut self) -> Result<(), ArchiveError> {
+        let (Some(term), Some(group)) = (self.node.leads_now(), self.node.cluster()) else { return Ok(()) };
+        let mut folder = Folder::open(&self.options.location, &group.to_string()).await?;
+        while self.node.leads_now() == Some(term) {
+            self.round(&mut folder).await?;
+            sleep(ROUND).await;
+        }
+        Ok(())
+    }
+
+    async fn round(&mut self, folder: &mut Folder) -> Result<(), ArchiveError> {
+        let status = self.node.status().await;
+        let applied = status.applied.unwrap_or(0);
+        let newest = folder.snapshots.last_key_value().map(|(index, at)| (*index, *at));
+        let is_up_to_date = match newest {
+            Some((index, at)) => {
+                let is_fresh = index >= applied || at.elapsed().unwrap_or_default() < self.options.period;
+                (!self.options.log || self.put_log(folder, index, applied).await?) && is_fresh
+            }
+            None => false,
+        };
+        let has_room = status.free_bytes >= self.options.disk_watermark;
+        if !is_up_to_date && has_room && self.asked.is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY) {
+            self.asked = Some(Instant::now());
+            // This fails only if the replica stops.
+            drop(self.node.take_snapshot().await);
+        }
+        if status.snapshot > newest.map(|(index, _)| index) {
+            self.put_snapshot(folder, newest.map(|(index, _)| index)).await?;
+        }
+        if is_up_to_date {
+            self.progress.succeeded();
+        }
+        folder.prune(self.options.keep).await
+    }
+
+    /// Archives the log after a snapshot. Returns `false` if this replica has purged entries that the archive lacks.
+    async fn put_log(&self, folder: &mut Folder, snapshot: u64, last: u64) -> Result<bool, ArchiveError> {
+        while folder.reach(snapshot) < last {
+            let Some(segment) = self.node.log_segment(folder.reach(snapshot) + 1).await? else { return Ok(false) };
+            folder.put_segment(segment).await?;
+        }
+        Ok(true)
+    }
+
+    /// Archives this replica's newest snapshot, if it is sound. `before` is the archive's newest one.
+    async fn put_snapshot(&mut self, folder: &mut Folder, before: Option<u64>) -> Result<(), ArchiveError> {
+        let Some(file) = self.node.snapshot_file() else { return Ok(()) };
+        let path = file.clone();
+        let contents = tokio::task::spawn_blocking(move || Contents::read(&path)).await;
+        let Contents { index, bytes, .. } = contents.map_err(std::io::Error::other)??;
+        // The log is to have no gap between the two.
+        if let Some(before) = before.filter(|_| self.options.log) {
+            self.put_log(folder, before, index).await?;
+        }
+        folder.put_snapshot(index, &file).await?;
+        self.asked = None;
+        info!(index, bytes, "archived a snapshot");
+        Ok(())
+    }
+}

@@ -1,0 +1,32 @@
+//! How the archive keeps up, for the metrics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
+
+/// How the archive keeps up. Only the leader writes to the archive, so only its figures change.
+#[derive(Debug, Default)]
+pub struct Progress {
+    last_success: Mutex<Option<SystemTime>>,
+    failures: AtomicU64,
+}
+
+impl Progress {
+    /// When this replica last knew the archive to be up to date; `None` if it never did since its start.
+    pub fn last_success(&self) -> Option<SystemTime> {
+        *self.last_success.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How many attempts to bring the archive up to date have failed.
+    pub fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn succeeded(&self) {
+        *self.last_success.lock().unwrap_or_else(PoisonError::into_inner) = Some(SystemTime::now());
+    }
+
+    pub(super) fn failed(&self) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,97 @@
+//! Asks each endpoint for itself.
+
+use futures::future::join_all;
+use holdfast_api::{Client, ClientError};
+use prost::{Message, Name};
+use serde::Serialize;
+
+use super::arguments::ClientArguments;
+use super::output::{self, Json};
+use super::table::Table;
+use crate::failure::Failure;
+
+/// The answers of all endpoints, each for itself.
+pub struct Answers<T> {
+    /// Each endpoint that answered, with its answer.
+    pub answered: Vec<(String, T)>,
+    unreachable: Vec<Silent>,
+    /// What is known of all of them together, for programs.
+    pub group: Option<Json>,
+}
+
+/// An endpoint that did not answer.
+#[derive(Serialize)]
+struct Silent {
+    endpoint: String,
+    why: String,
+}
+
+impl<T: Message + Name> Answers<T> {
+    /// Asks each endpoint for itself. Fails only if none answers.
+    pub async fn of(
+        arguments: &ClientArguments,
+        ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
+    ) -> Result<Answers<T>, Failure> {
+        let clients = arguments.group().await?.each()?;
+        let one = async |(_, client): &(String, Client)| ask(client).await;
+        let answers = join_all(clients.iter().map(one)).await;
+        let (mut answered, mut unreachable, mut last) = (Vec::new(), Vec::new(), None);
+        for ((endpoint, _), answer) in clients.into_iter().zip(answers) {
+            match answer {
+                Ok(answer) => answered.push((endpoint, answer)),
+                Err(error) => {
+                    let why = match &error {
+                        ClientError::Unreachable { tried } if tried.len() == 1 => tried[0].1.clone(),
+                        error => error.to_string(),
+                    };
+                    unreachable.push(Silent { endpoint, why });
+                    last = Some(error);
+                }
+            }
+        }
+        match last {
+            Some(ClientError::Unreachable { .. }) if answered.is_empty() => {
+                let tried = unreachable.into_iter().map(|silent| (silent.endpoint, silent.why)).collect();
+                Err(ClientError::Unreachable { tried }.into())
+            }
+            Some(error) if answered.is_empty() => Err(error.into()),
+            _ => Ok(Answers { answered, unreachable, group: None }),
+        }
+    }
+
+    /// Prints a line for each answer, and the endpoints that did not answer; for programs, all of it.
+    pub fn print(
+        &self,
+        arguments: &ClientArguments,
+        headers: &[&str],
+        line: impl Fn(&str, &T) -> Vec<String>,
+    ) -> Result<(), Failure> {
+        /// Its fields, with the endpoint in front.
+        #[derive(Serialize)]
+        struct Item<'a> {
+            endpoint: &'a str,
+            #[serde(flatten)]
+            fields: Json,
+        }
+        #[derive(Serialize)]
+        struct Whole<'a> {
+            items: Vec<Item<'a>>,
+            unreachable: &'a [Silent],
+            #[serde(skip_serializing_if = "Option::is_none")]
+            group: Option<&'a Json>,
+        }
+        if !arguments.for_people() {
+            let items =
+                self.answered.iter().map(|(endpoint, answer)| Item { endpoint, fields: Json::of(answer) }).collect();
+            let whole = Whole { items, unreachable: &self.unreachable, group: self.group.as_ref() };
+            return output::value(arguments.output, &whole);
+        }
+        let mut table = Table::new(headers);
+        self.answered.iter().for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
+        output::say(table)?;
+        for Silent { endpoint, why } in &self.unreachable {
+            output::remark(format_args!("{endpoint} does not answer: {why}"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,53 @@
+//! The metrics of replication.
+
+#![allow(clippy::cast_precision_loss, reason = "Prometheus keeps every number as a float")]
+
+use holdfast_raft::{Metrics, Phase, Role, Status};
+
+use super::scrape::Scrape;
+
+/// Adds the state of a replica and of its group.
+pub fn add_status(scrape: &mut Scrape, status: &Status) {
+    let index = |index: Option<u64>| index.unwrap_or_default() as f64;
+    scrape.gauge("leader", status.role == Role::Leader);
+    scrape.gauge("member", status.phase == Phase::Member);
+    scrape.gauge("voters", status.members.iter().filter(|member| member.voter).count() as f64);
+    scrape.gauge("term", status.term as f64);
+    scrape.gauge("last_log_index", index(status.last_log));
+    scrape.gauge("committed_index", index(status.committed));
+    scrape.gauge("applied_index", index(status.applied));
+    scrape.gauge("snapshot_index", index(status.snapshot));
+    scrape.gauge("purged_index", index(status.purged));
+    scrape.gauge("revision", status.revision as f64);
+    scrape.gauge("rules", status.rules.in_force);
+    scrape.gauge("rules_known", status.rules.known);
+    scrape.gauge("log_bytes", status.log_bytes as f64);
+    scrape.gauge("free_disk_bytes", status.free_bytes as f64);
+    scrape.gauge("disks_full", status.disks_full);
+    scrape.gauge("clock_skew_seconds", status.clock_skew_ms.unwrap_or_default() as f64 / 1000.0);
+    scrape.gauge("staleness_seconds", status.staleness.map_or(f64::INFINITY, |age| age.as_secs_f64()));
+    let diverged = status.members.iter().map(|member| (member.id.name.as_str(), f64::from(member.diverged)));
+    scrape.gauges("member_diverged", "member", diverged);
+    let led = status.members.iter().filter(|_| status.role == Role::Leader);
+    let lag = led.map(|member| (member.id.name.as_str(), index(status.last_log) - index(member.matched)));
+    scrape.gauges("member_lag_entries", "member", lag);
+}
+
+/// Adds what a replica has counted and timed.
+pub fn add_counted(scrape: &mut Scrape, metrics: &Metrics) {
+    scrape.add("leader_changes_total", metrics.leader_changes.clone());
+    scrape.add("proposals_pending", metrics.proposals_pending.clone());
+    scrape.add("proposals_failed_total", metrics.proposals_failed.clone());
+    scrape.add("proposal_duration_seconds", metrics.proposal.clone());
+    scrape.add("commands_applied_total", metrics.commands_applied.clone());
+    scrape.add("commands_refused_total", metrics.commands_refused.clone());
+    scrape.add("read_indexes_failed_total", metrics.read_indexes_failed.clone());
+    scrape.add("log_sync_duration_seconds", metrics.log_sync.clone());
+    scrape.add("apply_duration_seconds", metrics.apply.clone());
+    scrape.add("snapshot_take_duration_seconds", metrics.snapshot_take.clone());
+    scrape.add("snapshot_send_duration_seconds", metrics.snapshot_send.clone());
+    scrape.add("snapshot_install_duration_seconds", metrics.snapshot_install.clone());
+    scrape.add("snapshots_failed_total", metrics.snapshots_failed.clone());
+    scrape.add("peer_round_trip_seconds", metrics.peer_round_trip.clone());
+    scrape.add("egress_moves_total", metrics.moves.clone());
+}

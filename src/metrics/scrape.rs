@@ -1,0 +1,83 @@
+//! One answer of `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+use std::sync::atomic::AtomicU64;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::{Metric, Registry, Unit};
+use serde::Deserialize;
+
+/// The help of each metric in the list, by name.
+static HELP: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
+    #[derive(Deserialize)]
+    struct Section {
+        metrics: Vec<Listed>,
+    }
+    #[derive(Deserialize)]
+    struct Listed {
+        name: String,
+        help: String,
+    }
+    let list: Vec<Section> = serde_saphyr::from_str(include_str!("list.yaml")).expect("the tests read the same list");
+    list.into_iter().flat_map(|section| section.metrics).map(|it| (it.name, it.help)).collect()
+});
+
+/// Gauges of one name, by their labels.
+pub type Gauges = Family<Vec<(&'static str, String)>, Gauge<f64, AtomicU64>>;
+
+/// One answer of `/metrics`. Names are given as in the list: whole, but without the prefix.
+pub struct Scrape {
+    pub registry: Registry,
+}
+
+impl Scrape {
+    pub fn new() -> Scrape {
+        Scrape { registry: Registry::with_prefix("holdfast") }
+    }
+
+    /// Adds any metric. The end of its name gives its unit.
+    pub fn add(&mut self, name: &str, metric: impl Metric) {
+        let help = HELP.get(name).map_or("", String::as_str);
+        // The registry appends the unit and `_total` itself.
+        let name = name.trim_end_matches("_total");
+        match name.rsplit_once('_') {
+            Some((name, unit @ ("seconds" | "bytes" | "ratio"))) => {
+                self.registry.register_with_unit(name, help, Unit::Other(unit.to_owned()), metric);
+            }
+            _ => self.registry.register(name, help, metric),
+        }
+    }
+
+    pub fn gauge(&mut self, name: &str, value: impl Into<f64>) {
+        self.add(name, ConstGauge::<f64>::new(value.into()));
+    }
+
+    /// Adds a gauge for each value of one label.
+    pub fn gauges<'a>(&mut self, name: &str, label: &'static str, all: impl IntoIterator<Item = (&'a str, f64)>) {
+        let gauges = Gauges::default();
+        for (of, value) in all {
+            gauges.get_or_create(&vec![(label, of.to_owned())]).set(value);
+        }
+        self.add(name, gauges);
+    }
+
+    pub fn counter(&mut self, name: &str, value: u64) {
+        self.add(name, ConstCounter::new(value));
+    }
+
+    /// Adds a time in seconds since 1970, or 0 if there is none.
+    pub fn time(&mut self, name: &str, at: Option<SystemTime>) {
+        self.gauge(name, at.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs_f64());
+    }
+
+    pub fn text(&self) -> String {
+        let mut text = String::new();
+        encode(&mut text, &self.registry).expect("writing to a text cannot fail");
+        text
+    }
+}

@@ -1,0 +1,169 @@
+//! Counts what is used and what waits in the ledger, for the status and for the metrics.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::Bound;
+use std::time::Duration;
+
+use holdfast_api::v1;
+use holdfast_statemachine::ledger::Usage;
+use holdfast_statemachine::scheduler::Explanation;
+use holdfast_statemachine::{Ledger, Name, PoolId, Revision, Store, Tables};
+use jiff::Timestamp;
+
+use crate::wire::words::count;
+
+/// How many rows are read at a time. Entries of the log wait meanwhile.
+const ROWS_AT_A_TIME: usize = 256;
+/// A pool is nearly full from this percentage on. The alert about that has the same number.
+const NEARLY_FULL: u128 = 90;
+/// The most pools that a summary names.
+const NAMED_MAX: usize = 5;
+
+/// Counts of a ledger. Entries are applied while it is taken, so they need not be of one revision.
+#[derive(Debug)]
+pub struct Census {
+    /// The pools, the fullest first.
+    pub pools: Vec<(PoolId, Usage)>,
+    /// The Nodes with the Egress addresses that each carries and may carry, the one with most first.
+    pub nodes: Vec<(Name, (u32, u32))>,
+    /// The pools, the reservations and the addresses of Egresses that wait.
+    pub waiting: [Waiters; 3],
+    /// How many Egress addresses are on no Node, by reason.
+    pub unplaced: BTreeMap<&'static str, u64>,
+}
+
+/// Those of one kind that wait.
+#[derive(Debug)]
+pub struct Waiters {
+    /// `pool`, `reservation` or `egress`.
+    pub kind: &'static str,
+    /// How many there are.
+    pub count: u64,
+    /// For how long the first of them has waited, as far as the history goes back.
+    pub longest: Duration,
+}
+
+impl Waiters {
+    /// `since` has the revision at which each began to wait.
+    fn new(store: &Store, kind: &'static str, since: &[Revision]) -> Waiters {
+        let longest = since.iter().min().and_then(|first| age(store, *first)).unwrap_or_default();
+        Waiters { kind, count: since.len() as u64, longest }
+    }
+}
+
+impl Census {
+    /// Counts. This may read from disk.
+    pub fn of(store: &Store) -> Census {
+        let (mut pools, mut nodes) = (Vec::new(), Vec::new());
+        let [mut of_pools, mut of_reservations, mut of_egresses]: [Vec<Revision>; 3] = Default::default();
+        let mut homeless = BTreeMap::new();
+        in_parts(store, Tables::pools, |ledger, id, row| {
+            pools.push((id.clone(), ledger.usage(id).unwrap_or_default()));
+            of_pools.extend(row.waiting.as_ref().map(|(since, _)| *since));
+        });
+        in_parts(store, Tables::nodes, |ledger, name, _| {
+            nodes.push((name.clone(), ledger.load(name).unwrap_or_default()));
+        });
+        in_parts(store, Tables::reservations, |_, _, row| {
+            of_reservations.extend(row.waiting.as_ref().map(|(since, _)| *since));
+        });
+        in_parts(store, Tables::egresses, |ledger, _, row| {
+            for item in &row.items {
+                of_egresses.extend(item.waiting.as_ref().map(|(since, _)| *since));
+                if let Some(address) = item.granted().filter(|it| !ledger.tables().placements().contains_key(it)) {
+                    homeless.entry(item.pool.clone()).or_insert((address, 0_u64)).1 += 1;
+                }
+            }
+        });
+        pools.sort_by_key(|(_, usage)| std::cmp::Reverse(percent_used(usage)));
+        nodes.sort_by_key(|(_, (carried, _))| std::cmp::Reverse(*carried));
+        let waiting = [("pool", of_pools), ("reservation", of_reservations), ("egress", of_egresses)];
+        let waiting = waiting.map(|(kind, since)| Waiters::new(store, kind, &since));
+        Census { pools, nodes, waiting, unplaced: by_reason(store, homeless.into_values()) }
+    }
+
+    /// What an operator should know of it.
+    pub fn summary(&self) -> v1::LedgerSummary {
+        let nearly_full = self.pools.iter().take_while(|(_, usage)| percent_used(usage) >= NEARLY_FULL);
+        let pool = |(id, usage): &(PoolId, Usage)| v1::PoolFill {
+            pool: id.to_string(),
+            total: count(usage.total),
+            free: count(usage.free),
+        };
+        let waiting = self.waiting.iter().filter(|it| it.count > 0).map(|it| v1::Waiters {
+            kind: it.kind.to_owned(),
+            count: it.count,
+            longest_seconds: it.longest.as_secs(),
+        });
+        let unplaced = self.unplaced.iter().filter(|(_, count)| **count > 0);
+        let unplaced =
+            unplaced.map(|(reason, count)| v1::UnplacedCount { reason: (*reason).to_owned(), count: *count });
+        v1::LedgerSummary {
+            nearly_full_total: nearly_full.clone().count() as u64,
+            nearly_full: nearly_full.take(NAMED_MAX).map(pool).collect(),
+            waiting: waiting.collect(),
+            unplaced: unplaced.collect(),
+        }
+    }
+}
+
+fn percent_used(usage: &Usage) -> u128 {
+    usage.used.saturating_mul(100) / usage.total.max(1)
+}
+
+/// How long ago a change was made, or the oldest one kept if that is later.
+fn age(store: &Store, revision: Revision) -> Option<Duration> {
+    let kept = revision.max(store.history_extent().first);
+    let at = store.changes(kept.saturating_sub(1), 1).ok()?.first()?.at;
+    let now = u64::try_from(Timestamp::now().as_millisecond()).ok()?;
+    Some(Duration::from_millis(now.saturating_sub(at)))
+}
+
+/// `pools` has one address without a Node of each pool, and how many there are. An explanation looks at every Node, and
+/// it is the same for all those of one pool (R11.1).
+fn by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTreeMap<&'static str, u64> {
+    let mut counts = BTreeMap::from(reasons(&Explanation::default()).map(|(reason, _)| (reason, 0)));
+    for (address, count) in pools {
+        let explanation = store.read(|ledger| ledger.explain_address(address)).unwrap_or_default();
+        if let Some((reason, _)) = reasons(&explanation).into_iter().find(|(_, holds)| *holds) {
+            *counts.entry(reason).or_default() += count;
+        }
+    }
+    counts
+}
+
+/// Each reason, and whether it holds. The first that does is the last test of R11.1 that any Node gets to.
+fn reasons(nodes: &Explanation) -> [(&'static str, bool); 8] {
+    [
+        ("NotChosen", nodes.eligible > 0),
+        ("AtCapacity", nodes.at_capacity > 0),
+        ("Drained", nodes.drained > 0),
+        ("SelectorMismatch", nodes.selector_mismatch > 0),
+        ("NotLinux", nodes.not_linux > 0),
+        ("NoAgent", nodes.no_agent > 0),
+        ("NotReady", nodes.not_ready > 0),
+        ("NoNode", true),
+    ]
+}
+
+/// Gives each row of a table to `visit`, [`ROWS_AT_A_TIME`] at a time.
+fn in_parts<K: Ord + Clone, R>(
+    store: &Store,
+    table: impl Fn(&Tables) -> &BTreeMap<K, R>,
+    mut visit: impl FnMut(&Ledger, &K, &R),
+) {
+    let mut after: Bound<K> = Bound::Unbounded;
+    loop {
+        let last = store.read(|ledger| {
+            let mut last = None;
+            for (key, row) in table(ledger.tables()).range((after.clone(), Bound::Unbounded)).take(ROWS_AT_A_TIME) {
+                visit(ledger, key, row);
+                last = Some(key);
+            }
+            last.cloned()
+        });
+        let Some(last) = last else { return };
+        after = Bound::Excluded(last);
+    }
+}

@@ -1,0 +1,225 @@
+//! The session of one Node, as the leader sees it: until when it may hold a lease, and which addresses under that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+use holdfast_statemachine::session::{Session, SessionState};
+use holdfast_statemachine::{Millis, Name};
+
+use super::options::LEASE_MAX;
+
+pub fn millis(duration: Duration) -> Millis {
+    duration.as_millis().try_into().unwrap_or(Millis::MAX)
+}
+
+/// For how long the leader takes a lease for running. The margin covers clocks that run 4 % apart.
+pub fn with_margin(lease: Duration) -> Duration {
+    lease + (lease / 25).max(Duration::from_millis(500))
+}
+
+#[derive(Clone, Debug)]
+pub struct Agent {
+    /// The session as the ledger should have it, as it has it, and as an entry on its way has it.
+    pub wanted: Option<Session>,
+    pub recorded: Option<Session>,
+    pub proposed: Option<Session>,
+    /// By this time every lease of the Node has ended.
+    pub lost_at: Instant,
+    pub heard: Option<Instant>,
+    /// All that the Node's fence may let through. It is `None` while only a former leader knew that.
+    pub may_hold: Option<BTreeSet<IpAddr>>,
+    /// What it is to carry. This is always a part of `may_hold`.
+    told: BTreeMap<IpAddr, v1::Assignment>,
+    /// Since when it holds more than that.
+    owes_since: Option<Instant>,
+    /// From its last report.
+    pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
+    pub own_addresses: BTreeSet<IpAddr>,
+    pub trouble: String,
+    stream: Option<Stream>,
+}
+
+/// The newest stream of the agent. What comes by an older one does not count.
+#[derive(Clone, Debug, Default)]
+struct Stream {
+    boot: Name,
+    /// The number of the last order, and of the last with assignments.
+    number: u64,
+    assigned: u64,
+    has_new_assignments: bool,
+    hand_overs: Vec<v1::HandOver>,
+    /// The lease of the last report, until it is granted.
+    unanswered: Option<u32>,
+    is_stopping: bool,
+}
+
+impl Agent {
+    /// A Node whose session the ledger has like this. A former leader may have renewed it until `renewed`.
+    pub fn new(recorded: Option<Session>, renewed: Instant) -> Agent {
+        let (may_hold, lease) = match &recorded {
+            None | Some(Session { state: SessionState::Vanished, .. }) => (Some(BTreeSet::new()), None),
+            Some(Session { state: SessionState::Restarting { holds }, lease, .. }) => {
+                (Some(holds.iter().copied().collect()), Some(*lease))
+            }
+            Some(Session { lease, .. }) => (None, Some(*lease)),
+        };
+        Agent {
+            wanted: recorded.clone(),
+            proposed: recorded.clone(),
+            recorded,
+            lost_at: renewed + lease.map(|lease| with_margin(Duration::from_millis(lease))).unwrap_or_default(),
+            heard: None,
+            // The static addresses of a restarting Node are among those that it holds.
+            own_addresses: may_hold.clone().unwrap_or_default(),
+            may_hold,
+            told: BTreeMap::new(),
+            owes_since: None,
+            carried: BTreeMap::new(),
+            trouble: String::new(),
+            stream: None,
+        }
+    }
+
+    pub fn state(&self) -> Option<&SessionState> {
+        self.wanted.as_ref().map(|session| &session.state)
+    }
+
+    /// Whether it may hold a lease.
+    pub fn is_leased(&self) -> bool {
+        self.state().is_some_and(|state| *state != SessionState::Vanished)
+    }
+
+    /// Whether it may go on carrying what it has.
+    pub fn carries(&self) -> bool {
+        matches!(self.state(), Some(SessionState::Active | SessionState::Restarting { .. }))
+    }
+
+    /// Whether it may get a new address: every later leader will wait for its word on what it holds.
+    pub fn takes(&self) -> bool {
+        let is_active = |it: &Option<Session>| it.as_ref().is_some_and(|it| it.state == SessionState::Active);
+        self.may_hold.is_some() && [&self.wanted, &self.recorded, &self.proposed].into_iter().all(is_active)
+    }
+
+    /// Whether this or a former leader has told it to carry this placement. Nobody else was told since, in that case.
+    pub fn was_told(&self, address: IpAddr, epoch: u64) -> bool {
+        self.told.get(&address).is_some_and(|it| it.epoch == epoch)
+            || (self.carried.get(&address).is_some_and(|it| it.epoch == epoch)
+                && self.may_hold.as_ref().is_some_and(|held| held.contains(&address)))
+    }
+
+    pub fn has_stream(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// Returns `false` while another machine or boot of this name may hold a lease.
+    pub fn open(&mut self, boot: Name) -> bool {
+        let is_free = !self.is_leased() || self.wanted.as_ref().is_some_and(|session| session.boot == boot);
+        if is_free {
+            self.stream = Some(Stream { boot, has_new_assignments: true, ..Stream::default() });
+        }
+        is_free
+    }
+
+    pub fn close(&mut self) {
+        self.stream = None;
+    }
+
+    /// Takes a heartbeat. Returns whether it says anything new. `is_leaving`: the Node is cordoned, or shuts down.
+    pub fn hear(&mut self, report: v1::NodeReport, lease: Duration, is_leaving: bool, now: Instant) -> bool {
+        let Some(stream) = &mut self.stream else { return false };
+        self.trouble = report.trouble;
+        // A Node that does not give an address up gets no more leases, and so loses it all the same.
+        if report.lease == 0 || self.owes_since.is_some_and(|since| now > since + lease) {
+            return false;
+        }
+        let carried: BTreeMap<IpAddr, _> =
+            report.carried.into_iter().filter_map(|it| Some((it.address.parse().ok()?, it))).collect();
+        let own_addresses = report.own_addresses.iter().filter_map(|it| it.parse().ok()).collect();
+        let mut may_hold = self.may_hold.clone().unwrap_or_else(|| carried.keys().copied().collect());
+        if report.obeyed >= stream.assigned {
+            may_hold.retain(|address| carried.contains_key(address) || self.told.contains_key(address));
+        }
+        let owes = stream.number > 0 && may_hold.len() > self.told.len();
+        let has_given_up = self.may_hold.as_ref().is_none_or(|before| before.len() > may_hold.len());
+        self.owes_since = owes.then(|| self.owes_since.filter(|_| !has_given_up).unwrap_or(now));
+
+        let last_lease = report.last_lease_ms.map(Duration::from_millis);
+        let may_stay = self.trouble.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
+        let (state, length) = match last_lease {
+            Some(last) if may_stay && !last.is_zero() && last <= LEASE_MAX => {
+                (SessionState::Restarting { holds: may_hold.iter().copied().collect() }, last.max(lease))
+            }
+            None if self.trouble.is_empty() => (SessionState::Active, lease),
+            _ => (SessionState::Withdrawn, lease),
+        };
+        let mut wanted = Session { boot: stream.boot.clone(), lease: millis(length), state };
+        // The first order of a stream grants a lease. Until the fence obeys it, a longer one may be in force.
+        let former = self.wanted.as_ref().filter(|it| it.state != SessionState::Vanished);
+        match former.filter(|_| report.obeyed == 0 || last_lease.is_some()) {
+            Some(former) => {
+                wanted.lease = wanted.lease.max(former.lease);
+                self.lost_at = self.lost_at.max(now + with_margin(length));
+            }
+            None => self.lost_at = now + with_margin(length),
+        }
+        (stream.unanswered, stream.is_stopping) = (Some(report.lease), last_lease.is_some());
+
+        let essence =
+            |(address, it): (&IpAddr, &v1::CarriedAddress)| (*address, it.epoch, it.realised, it.obstacle.clone());
+        let is_news = has_given_up
+            || self.heard.is_none()
+            || self.wanted.as_ref() != Some(&wanted)
+            || self.own_addresses != own_addresses
+            || self.carried.iter().map(essence).ne(carried.iter().map(essence));
+        (self.wanted, self.may_hold, self.heard) = (Some(wanted), Some(may_hold), Some(now));
+        (self.carried, self.own_addresses) = (carried, own_addresses);
+        is_news
+    }
+
+    pub fn tell(&mut self, told: BTreeMap<IpAddr, v1::Assignment>, hand_overs: Vec<v1::HandOver>) {
+        self.may_hold.iter_mut().for_each(|held| held.extend(told.keys()));
+        if let Some(stream) = &mut self.stream {
+            stream.has_new_assignments |= self.told != told;
+            stream.hand_overs.extend(hand_overs);
+        }
+        self.told = told;
+    }
+
+    /// The next order, if there is anything to say. `has_more`: the caller has something to add to it.
+    pub fn order(&mut self, has_more: bool) -> Option<v1::NodeOrder> {
+        let (stream, wanted) = (self.stream.as_mut()?, self.wanted.as_ref()?);
+        // No lease is granted that a later leader would not find in the ledger.
+        let covers =
+            |it: &Session| it.boot == wanted.boot && it.lease >= wanted.lease && it.state != SessionState::Vanished;
+        let is_covered = [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers));
+        let lease = stream.unanswered.take_if(|_| is_covered);
+        if lease.is_none() && (stream.number == 0 || !(has_more || stream.has_new_assignments)) {
+            return None;
+        }
+        let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
+        let is_done = holds == if wanted.state == SessionState::Withdrawn { 0 } else { self.told.len() };
+        stream.number += 1;
+        let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
+            stream.assigned = stream.number;
+            v1::Assignments { items: self.told.values().cloned().collect() }
+        });
+        Some(v1::NodeOrder {
+            number: stream.number,
+            lease: lease.unwrap_or(0),
+            farewell: stream.is_stopping && is_done && self.recorded == self.wanted,
+            assignments,
+            hand_overs: std::mem::take(&mut stream.hand_overs),
+            ..v1::NodeOrder::default()
+        })
+    }
+
+    /// Every lease of the Node has ended.
+    pub fn lose(&mut self, has_vanished: bool, now: Instant) {
+        let wanted =
+            self.wanted.take().filter(|_| has_vanished).map(|it| Session { state: SessionState::Vanished, ..it });
+        let (recorded, proposed) = (self.recorded.take(), self.proposed.take());
+        *self = Agent { wanted, recorded, proposed, heard: self.heard, ..Agent::new(None, now) };
+    }
+}

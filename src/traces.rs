@@ -1,0 +1,89 @@
+//! Traces of gRPC calls, sent to a collector by OTLP.
+//!
+//! Spans are made with the API of OpenTelemetry and not with `tracing`, so no line of the log depends on them.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use opentelemetry::trace::{FutureExt, SpanBuilder, SpanKind, Status, TraceContextExt};
+use opentelemetry::{KeyValue, global};
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::propagation::TraceContextPropagator;
+use opentelemetry_sdk::trace::SdkTracerProvider;
+use tonic::Code;
+use tonic::service::Routes;
+
+/// Calls whose paths begin so are traced by themselves. Others, such as heartbeats, only continue their caller's trace.
+const TRACED: [&str; 4] =
+    ["/holdfast.v1.Ledger/", "/holdfast.v1.Cluster/", "/holdfast.v1.Agent/Attach", "/holdfast.v1.Agent/Detach"];
+/// The header that names the caller's span, by W3C Trace Context.
+const PARENT: &str = "traceparent";
+/// How long a process that ends waits for the collector.
+const LAST_EXPORT: Duration = Duration::from_secs(1);
+
+static IS_ON: AtomicBool = AtomicBool::new(false);
+
+/// Sends the spans of this process in batches, from a thread of its own, until it is dropped.
+pub struct Exporter(SdkTracerProvider);
+
+impl Exporter {
+    /// Traces the calls of servers that start from now on. `collector` is `host:port`. This needs a runtime.
+    pub fn start(collector: &str, replica: &str) -> Result<Exporter, ExporterBuildError> {
+        let exporter = SpanExporter::builder().with_tonic().with_endpoint(format!("http://{collector}")).build()?;
+        let resource = Resource::builder().with_service_name("holdfast").with_attributes([
+            KeyValue::new("service.instance.id", replica.to_owned()),
+            KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
+        ]);
+        let provider =
+            SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource.build()).build();
+        global::set_tracer_provider(provider.clone());
+        global::set_text_map_propagator(TraceContextPropagator::new());
+        IS_ON.store(true, Ordering::Release);
+        Ok(Exporter(provider))
+    }
+}
+
+impl Drop for Exporter {
+    fn drop(&mut self) {
+        // A collector that is away loses the last spans.
+        drop(self.0.shutdown_with_timeout(LAST_EXPORT));
+    }
+}
+
+/// These routes with a span for each call, or as they are if no exporter was started.
+pub(crate) fn traced(routes: Routes) -> Routes {
+    if IS_ON.load(Ordering::Acquire) {
+        Routes::from(routes.into_axum_router().layer(middleware::from_fn(in_span)))
+    } else {
+        routes
+    }
+}
+
+async fn in_span(request: Request, next: Next) -> Response {
+    let Some(context) = begin(&request) else { return next.run(request).await };
+    let response = next.run(request).with_context(context.clone()).await;
+    // A call that fails before its first message has its status among the headers.
+    if let Some(failed) = tonic::Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok) {
+        context.span().set_status(Status::error(failed.message().to_owned()));
+    }
+    context.span().end();
+    response
+}
+
+/// Begins the span of a call, if it gets one.
+fn begin(request: &Request) -> Option<opentelemetry::Context> {
+    let (path, headers) = (request.uri().path(), request.headers());
+    if !headers.contains_key(PARENT) && !TRACED.iter().any(|start| path.starts_with(start)) {
+        return None;
+    }
+    let header = |name: &str| Some((name.to_owned(), headers.get(name)?.to_str().ok()?.to_owned()));
+    let carried: HashMap<String, String> = [PARENT, "tracestate"].into_iter().filter_map(header).collect();
+    let parent = global::get_text_map_propagator(|propagator| propagator.extract(&carried));
+    let span = SpanBuilder::from_name(path.trim_start_matches('/').to_owned()).with_kind(SpanKind::Server);
+    Some(parent.with_span(span.start_with_context(&global::tracer("holdfast"), &parent)))
+}

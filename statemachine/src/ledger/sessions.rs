@@ -1,0 +1,83 @@
+//! `PutSessions`, and what it recorded: page 22 of `docs/rules`.
+
+use std::collections::BTreeMap;
+
+use super::Ledger;
+use super::agents::TEXT_MAX;
+use super::nodes::check_node_name;
+use super::refusals::malformed;
+use crate::Name;
+use crate::change::Event;
+use crate::outcome::{Outcome, Rejection};
+use crate::session::{Liveness, PutSessions, Session, SessionState};
+
+/// R22.6
+fn check_bounds(put: &PutSessions) -> Result<(), Rejection> {
+    let at_most = |field: &str, count: usize, most: usize, unit: &str| {
+        if count > most {
+            return Err(malformed(field, &format!("{count} {unit}"), &format!("at most {most} {unit}")));
+        }
+        Ok(())
+    };
+    at_most("sessions", put.sessions.len(), PutSessions::MAX, "sessions")?;
+    for (node, session) in &put.sessions {
+        check_node_name("node", node)?;
+        let Some(session) = session else { continue };
+        at_most("boot", session.boot.len(), TEXT_MAX, "bytes")?;
+        if let SessionState::Restarting { holds } = &session.state {
+            at_most("holds", holds.len(), Session::HOLDS_MAX, "addresses")?;
+        }
+    }
+    Ok(())
+}
+
+impl Ledger {
+    /// What makes a Node live.
+    pub fn liveness(&self) -> Liveness {
+        self.tables().liveness()
+    }
+
+    /// All sessions, by the name of the Node. The Node need not be declared: R22.2.
+    pub fn sessions(&self) -> impl Iterator<Item = (&Name, &Session)> {
+        self.tables().sessions().iter()
+    }
+
+    /// The session of a Node, if it has one.
+    pub fn session(&self, node: &str) -> Option<&Session> {
+        self.tables().sessions().get(node)
+    }
+
+    /// R22.4, R22.5
+    pub(super) fn put_sessions(&mut self, put: &PutSessions) -> Result<Outcome, Rejection> {
+        check_bounds(put)?;
+        self.set_liveness(put.liveness);
+        for (node, session) in put.sessions.iter().cloned().collect::<BTreeMap<_, _>>() {
+            self.set_session(node, session);
+        }
+        Ok(Outcome::default())
+    }
+
+    pub(super) fn set_liveness(&mut self, liveness: Liveness) {
+        if liveness != self.liveness() {
+            self.emit(Event::Liveness(liveness));
+            self.put((), liveness);
+        }
+    }
+
+    fn set_session(&mut self, node: Name, session: Option<Session>) {
+        let old = self.session(&node);
+        if old == session.as_ref() {
+            return;
+        }
+        let is_new = old.is_none();
+        self.node_causes.insert(node.clone(), self.now.cause.clone());
+        let event = if let Some(session) = session {
+            self.put(node.clone(), session.clone());
+            if is_new { Event::SessionBegun { node, session } } else { Event::SessionChanged { node, session } }
+        } else {
+            self.remove::<Session>(&node);
+            Event::SessionEnded { node }
+        };
+        self.emit(event);
+    }
+}

@@ -1,0 +1,107 @@
+//! The snapshot with which a restored group begins: R16.36, R16.37.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use sled::IVec;
+
+use super::Store;
+use super::batch::unwritable;
+use super::disk::{PART_BYTES, row_digest};
+use super::error::StoreError;
+use super::index::RUN_CHANGES;
+use super::key::{encode_key, part_key};
+use super::meta::{Extent, Meta};
+use super::snapshot::{self, SnapshotInfo};
+use crate::row::{AdoptionRow, Clock, PlacementRow, Stamp};
+use crate::{Key, Revision, Row, Tables};
+
+impl Store {
+    /// Writes a snapshot of this ledger at another position, with a revision that is higher by `raise` or a little
+    /// more. It has no history, because a history has no gap.
+    pub fn write_restored(&self, path: &Path, position: &[u8], raise: u64) -> Result<SnapshotInfo, StoreError> {
+        let before = self.meta();
+        // The next change has to be the first of a run of the index.
+        let revision = (before.history.last() + raise).next_multiple_of(RUN_CHANGES);
+        let next = revision + 1;
+        let (position, history) = (Some(position.to_vec()), Extent { first: next, next });
+        let mut meta = Meta { position, digest: 0, rows: 0, history, indexed: next, rules: before.rules };
+        let (mut records, mut buffer) = (Vec::new(), Vec::new());
+        for (key, row) in self.read(|ledger| restored_rows(ledger.tables(), revision)) {
+            let value = row.encode(meta.rules).map_err(unwritable(&key))?;
+            let mut stored = Vec::new();
+            encode_key(&key, &mut stored);
+            meta.rows += 1;
+            meta.digest = meta.digest.wrapping_add(row_digest(&stored, &value, &mut buffer));
+            for (number, part) in (0u16..).zip(value.chunks(PART_BYTES)) {
+                let key = if number == 0 { stored.clone() } else { part_key(&stored, number) };
+                records.push((IVec::from(key), IVec::from(part)));
+            }
+        }
+        let info = SnapshotInfo { meta, revision };
+        snapshot::write(path, &info, |items| {
+            items.append(&mut records);
+            Ok(false)
+        })?;
+        Ok(info)
+    }
+}
+
+/// The rows in the order of their keys. The clock is among them even if nothing was ever applied.
+fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
+    let restored = |row: Row| match row {
+        Row::Placement(row) => Row::Placement(PlacementRow { stamp: Stamp { revision, ..row.stamp }, ..row }),
+        Row::Adoption(row) => {
+            let (conflicts, others) = (Vec::new(), BTreeSet::new());
+            Row::Adoption(AdoptionRow { complete: false, restored: true, conflicts, conflicts_total: 0, others, ..row })
+        }
+        row => row,
+    };
+    let clock = Row::Clock(Clock { revision, placements: revision, ..tables.clock() });
+    let others = tables.rows().filter(|(key, _)| *key != Key::Clock(())).map(|(key, row)| (key, restored(row)));
+    std::iter::once((Key::Clock(()), clock)).chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::command::{Kubelet, PutNode};
+    use crate::store::Options;
+    use crate::{Action, Adopt, Command, Entry, Mode, Source};
+
+    fn apply(store: &Store, action: Action) {
+        let commands = vec![Command { source: Source::Kubernetes, only_in_term: None, action }];
+        let applied = store.apply(&Entry { index: 1, term: 1, proposed_at: 1, commands }, b"1").expect("it is written");
+        assert!(applied.outcomes.iter().all(Result::is_ok), "{:?}", applied.outcomes);
+    }
+
+    fn node(name: &str, labels: usize, ready: bool) -> Action {
+        let labels = (0..labels).map(|label| (format!("label-{label}").into(), "x".repeat(60).into())).collect();
+        let (name, uid, kubelet) = (name.into(), "u".into(), Kubelet::Ready);
+        Action::PutNode(PutNode { name, uid, labels, ready, capacity: None, kubelet })
+    }
+
+    /// R16.36, R16.37
+    #[test]
+    fn a_restored_store_adopts_again_and_goes_on_from_a_higher_revision() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Arc::new(Store::open(&dir.path().join("ledger"), Options::default()).expect("it opens").store);
+        apply(&store, Action::Adopt(Adopt::Begin { mode: Mode::Standalone }));
+        apply(&store, Action::Adopt(Adopt::End));
+        apply(&store, node("stored-in-parts", 60, true));
+        let file = dir.path().join("snapshot");
+        let revision = store.write_restored(&file, b"2", 1_000_000_000).expect("it is written").revision;
+        assert!(revision >= 1_000_000_003);
+        store.install(&file).expect("it is sound");
+        let adoption = store.read(|ledger| ledger.tables().adoption().cloned()).expect("it was begun");
+        assert!(adoption.restored && !adoption.complete);
+        assert!(matches!(store.changes(3, 1), Err(StoreError::TooOld { .. })));
+        for number in 0..RUN_CHANGES + 300 {
+            apply(&store, node("flaps", 0, number % 2 == 0));
+        }
+        assert_eq!(store.changes(revision, 1).expect("it is kept")[0].revision, revision + 1);
+        store.check().expect("it is sound");
+    }
+}

@@ -1,0 +1,109 @@
+//! Many Egresses, each with a Pod of its own: 40, or 1,000 with `HOLDFAST_FAULTS_LONG`.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::{Duration, Instant, SystemTime};
+
+use serde_json::json;
+
+use crate::egress::lab::Lab;
+use crate::egress::lab::cut::Cut;
+use crate::egress::lab::flows::Flows;
+use crate::egress::lab::frame::Content;
+use crate::egress::lab::host::{Host, NODES, V4, mac};
+use crate::egress::lab::route::Route;
+use crate::egress::lab::wait::until;
+use crate::faults::long;
+use crate::kubernetes::harness::Kind;
+
+/// The namespace that has the addresses of all these Pods.
+const PODS: Host = Host::Pod(2, 'b');
+/// How many addresses three Nodes can carry (R11.2).
+const ROOM_OF_THREE: usize = 3 * 255;
+
+/// An Egress and its Pod, which have the same name.
+struct Pair {
+    name: String,
+    pod: IpAddr,
+    source: IpAddr,
+}
+
+impl Pair {
+    fn new(number: u32) -> Pair {
+        let after = |base: Ipv4Addr| IpAddr::V4(Ipv4Addr::from_bits(base.to_bits() + number));
+        let (pod, source) = (after(Ipv4Addr::new(10, 242, 4, 0)), after(Ipv4Addr::new(10, 88, 204, 0)));
+        Pair { name: format!("many-{number}"), pod, source }
+    }
+}
+
+pub fn many_egresses_rest_and_fail_over(lab: &mut Lab) {
+    let count = if long() { 1000 } else { 40 };
+    let pairs: Vec<Pair> = (1..=count).map(Pair::new).collect();
+    lab.objects.create_pool("many", "10.88.204.1", "10.88.207.254", None);
+    let mut made = 0;
+    for some in pairs.chunks(100) {
+        for Pair { name, pod, source } in some {
+            lab.objects.create_pod(name, PODS, &[*pod]);
+            lab.objects.create_egress_with(name, &[name], json!({"externalIPPool": "many", "egressIP": source}));
+        }
+        made += some.len();
+        until("all are realised", || lab.replicas.carriers().len(), |realised| *realised == made);
+    }
+    for pair in &pairs {
+        until("its status is written", || lab.objects.assignment(&pair.name).0, |node| !node.is_empty());
+    }
+    println!("{count} Egresses at rest take of one core: {}", load_at_rest(lab));
+
+    let carriers = lab.replicas.carriers();
+    let carried = |node: &u8| carriers.values().filter(|it| *it == node).count();
+    let victim = [1, 3, 4].into_iter().max_by_key(carried).expect("there are three");
+    let (moving, staying): (Vec<&Pair>, Vec<&Pair>) = pairs.iter().partition(|it| carriers[&it.source] == victim);
+    // The other Nodes make room, so that the victim's whole share of all Egresses moves.
+    let left = pairs.len().min(ROOM_OF_THREE);
+    for pair in &staying[..pairs.len() - left] {
+        lab.objects.delete(Kind::Egress, &pair.name);
+    }
+    until("there is room", || lab.replicas.carriers().len(), |realised| *realised == left);
+    let took = fail_over(lab, victim, &moving);
+    println!("a Node with {} of {left} addresses was lost, and the last flowed again after {took:.2?}", moving.len());
+}
+
+fn fail_over(lab: &mut Lab, victim: u8, moving: &[&Pair]) -> Duration {
+    let route = Route::new(PODS, Host::Outside, V4);
+    let routes: Vec<Route> = moving.iter().map(|it| Route { binds: it.pod, ..route }).collect();
+    let sources: Vec<IpAddr> = moving.iter().map(|it| it.source).collect();
+    let flows = Flows::start(&routes, Duration::from_millis(100));
+    until("each Pod has its source", || flows.sources(), |seen| *seen == sources);
+    let began = SystemTime::now();
+    Cut::off_the_lan(victim);
+    lab.agent(victim).kill();
+    flows.expect_answers();
+    assert_eq!(flows.sources(), sources);
+    let mut firsts = BTreeMap::new();
+    for frame in lab.witness.since(began).iter().filter(|it| it.content == Content::Udp && it.mac != mac(victim)) {
+        firsts.entry(frame.source).or_insert(frame.at);
+    }
+    firsts.into_values().max().expect("some have moved").duration_since(began).unwrap_or_default()
+}
+
+/// What the agents and the leader use while nothing but renewals happens.
+fn load_at_rest(lab: &mut Lab) -> String {
+    let group = &lab.replicas.group;
+    let mut processes = vec![("leader".to_owned(), group.replicas[group.leader()].as_ref().expect("it runs").id())];
+    processes.extend(NODES.map(|node| (Host::Node(node).to_string(), lab.agent(node).process().id())));
+    let before: Vec<Duration> = processes.iter().map(|(_, id)| cpu_time(*id)).collect();
+    let began = Instant::now();
+    lab.witness.watch(if long() { 2000 } else { 400 });
+    let shares = processes.iter().zip(before).map(|((name, id), before)| {
+        format!("{name} {:.1} %", 100.0 * cpu_time(*id).saturating_sub(before).div_duration_f64(began.elapsed()))
+    });
+    shares.collect::<Vec<_>>().join(", ")
+}
+
+/// The sum of `utime` and `stime`, as proc(5) calls them.
+fn cpu_time(process: u32) -> Duration {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("it runs");
+    let fields = stat.rsplit_once(") ").expect("it has a name").1.split(' ');
+    let ticks: u64 = fields.skip(11).take(2).map(|it| it.parse::<u64>().expect("a number")).sum();
+    Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
+}

@@ -1,0 +1,146 @@
+//! A group is lost with all its disks, and is restored from its archive.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::ask::{grant, propose, put_pool};
+use super::group::{Group, eventually};
+use super::serial;
+use crate::fixtures::{Process, Ran, command, run};
+use crate::kubernetes::programs::{kept, once};
+
+/// The files of this kind in an archive, each with its last index, ascending.
+fn archived(archive: &Path, suffix: &str) -> Vec<(u64, PathBuf)> {
+    let children = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|item| item.path());
+    let last = |path: &Path| path.file_name()?.to_str()?.strip_suffix(suffix)?.rsplit('-').next()?.parse::<u64>().ok();
+    let files =
+        children(archive.to_owned()).flat_map(children).filter(|path| path.metadata().is_ok_and(|it| it.len() > 0));
+    let mut found: Vec<_> = files.filter_map(|path| Some((last(&path)?, path))).collect();
+    found.sort();
+    found
+}
+
+/// Waits until a file of this kind in an archive has this entry or a later one.
+pub(crate) async fn until_archived(archive: &Path, suffix: &str, index: u64) {
+    eventually("it is archived", async || archived(archive, suffix).pop().filter(|(last, _)| *last >= index)).await;
+}
+
+/// An archive, and the directory in which its objects can be seen.
+struct Archive {
+    location: String,
+    directory: PathBuf,
+    environment: Vec<(String, String)>,
+}
+
+impl Archive {
+    fn restore(&self, data: &Path, options: &[&str]) -> Ran {
+        let mut restore = command();
+        restore.args(["snapshot", "restore", "--archive", &self.location, "--data"]).arg(data).args(options);
+        run(restore.envs(self.environment.clone()))
+    }
+
+    /// Lets a group work, loses it and restores it. The last grant is in no snapshot.
+    async fn outlives_a_group_of(&self, size: usize) {
+        let mut group = Group::new(size, &["--archive", &self.location, "--archive-log", "--archive-keep", "2"]);
+        for replica in &mut group.replicas {
+            replica.environment.extend(self.environment.clone());
+        }
+        group.form().await;
+        until_archived(&self.directory, ".snapshot", 0).await;
+        let client = group.client().with_timeout(Duration::from_mins(1));
+        let give = async |owner: &str| {
+            let request = propose([put_pool("pods", "10.0.0.0/24"), grant(owner, "pods", None)]);
+            client.propose_repeatedly(request).await.expect("a quorum runs").index
+        };
+        for owner in ["first", "second"] {
+            let index = give(owner).await;
+            group.quiescent().await;
+            group.holdfast(&["snapshot", "take"]).await.expect(0);
+            until_archived(&self.directory, ".snapshot", index).await;
+        }
+        eventually("the oldest snapshot and its log are removed", async || {
+            let (snapshots, log) = (archived(&self.directory, ".snapshot"), archived(&self.directory, ".log"));
+            (snapshots.len() == 2 && log.first()?.0 > snapshots[0].0).then_some(())
+        })
+        .await;
+        if size > 1 {
+            let leader = group.leader().await;
+            group.kill(leader);
+        }
+        until_archived(&self.directory, ".log", give("last").await).await;
+        let before = group.holdfast(&["grant", "list", "-o", "json"]).await.expect(0).json();
+        assert_eq!(before["items"].as_array().map(Vec::len), Some(3), "{before}");
+
+        (0..size).for_each(|number| group.kill(number));
+        fs::remove_dir_all(&group.replicas[0].data).expect("removes");
+        self.restore(&group.replicas[0].data, &[]).expect(0);
+        group.replicas[0].options.clear();
+        group.start(0);
+        group.leader().await;
+        assert_eq!(group.holdfast(&["grant", "list", "-o", "json"]).await.expect(0).json()["items"], before["items"]);
+        group.assert_equal_digests().await;
+    }
+}
+
+#[tokio::test]
+async fn a_group_is_restored_from_a_directory() {
+    let _alone = serial().await;
+    let root = tempfile::tempdir().expect("a directory");
+    let directory = root.path().join("archive");
+    fs::create_dir(&directory).expect("creates");
+    let archive = Archive { location: directory.display().to_string(), directory, environment: Vec::new() };
+    archive.outlives_a_group_of(3).await;
+
+    // The snapshot before a damaged one leads to the same entry. Nothing is left out unless the operator says so.
+    let newest = |suffix| archived(&archive.directory, suffix).pop().expect("there is one");
+    let (last, segment) = newest(".log");
+    fs::write(newest(".snapshot").1, "noise").expect("writes");
+    let said = archive.restore(&root.path().join("older"), &[]).expect(0).err;
+    assert!(said.contains("is damaged") && said.contains(&format!("ends with entry {last} ")), "{said}");
+    fs::write(segment, "noise").expect("writes");
+    let said = archive.restore(&root.path().join("refused"), &[]).expect(1).err;
+    assert!(said.contains("--partial"), "{said}");
+    archive.restore(&root.path().join("partial"), &["--partial"]).expect(0);
+    fs::create_dir(archive.directory.join("0123456789abcdef")).expect("creates");
+    let said = archive.restore(&root.path().join("ambiguous"), &[]).expect(2).err;
+    assert!(said.contains("--group"), "{said}");
+}
+
+/// rclone, which has an S3 server. It is conda-forge's, or else it is built.
+fn rclone() -> Command {
+    let script = r#"micromamba create --yes --quiet --prefix "$0" --channel conda-forge rclone=1.73 ||
+        GOBIN="$0/bin" go install github.com/rclone/rclone@v1.73.3"#;
+    let fetched = once(&kept().join("rclone"), |directory| {
+        let mut fetch = Command::new("sh");
+        fetch.args(["-c", script]).arg(directory);
+        fetch
+    });
+    Command::new(fetched.expect("there is micromamba or Go").join("bin/rclone"))
+}
+
+#[tokio::test]
+async fn a_group_is_restored_from_s3() {
+    let mut rclone = rclone();
+    let _alone = serial().await;
+    let root = tempfile::tempdir().expect("a directory");
+    fs::create_dir(root.path().join("bucket")).expect("creates");
+    rclone.args(["serve", "s3", "--addr", "127.0.0.1:0", "--auth-key", "key,secret"]).arg(root.path());
+    let mut server = Process::start(&mut rclone);
+    let started = server.line(|line| line.contains("Starting s3 server on ["));
+    let endpoint = started.rsplit('[').next().expect("an address").trim_end_matches([']', '/']);
+    let environment = [
+        ("AWS_ENDPOINT", endpoint),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_ACCESS_KEY_ID", "key"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ("NO_PROXY", "127.0.0.1"),
+    ];
+    let archive = Archive {
+        location: "s3://bucket/of/holdfast".to_owned(),
+        directory: root.path().join("bucket/of/holdfast"),
+        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
+    };
+    archive.outlives_a_group_of(1).await;
+}
