@@ -356,7 +356,7 @@ impl Flags {
         let otlp_endpoint = self.otlp_endpoint.clone().map(|at| address("otlp-endpoint", at)).transpose()?;
         let kubernetes = self.bridge()?;
         let security = self.security(&listen)?;
-        let archive = self.archive(self.disk_watermark.map_or(node.disk_watermark, |size| size.0))?;
+        let archive = self.archive()?;
         self.clone().bounds(&mut node)?;
         let gateway = self.gateway(&node)?;
         Ok(Config {
@@ -443,7 +443,7 @@ impl Flags {
         }))
     }
 
-    fn archive(&self, disk_watermark: u64) -> Result<Option<archive::Options>, Failure> {
+    fn archive(&self) -> Result<Option<archive::Options>, Failure> {
         let log = self.archive_log.unwrap_or(false);
         let Some(text) = &self.archive else {
             let is_meant = log || self.archive_period.is_some() || self.archive_keep.is_some();
@@ -460,7 +460,7 @@ impl Flags {
         if keep == 0 {
             return Err(refuse("archive-keep", keep, "at least 1"));
         }
-        Ok(Some(archive::Options { location, log, period, keep, disk_watermark }))
+        Ok(Some(archive::Options { location, log, period, keep }))
     }
 
     fn gateway(&self, node: &NodeConfig) -> Result<Option<GatewayOptions>, Failure> {

@@ -4,7 +4,8 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use axum::extract::Request;
 use axum::middleware::{self, Next};
@@ -13,8 +14,9 @@ use opentelemetry::trace::{FutureExt, SpanBuilder, SpanKind, Status, TraceContex
 use opentelemetry::{KeyValue, global};
 use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig};
 use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
-use opentelemetry_sdk::trace::SdkTracerProvider;
+use opentelemetry_sdk::trace::{self, SdkTracerProvider, SpanData};
 use tonic::Code;
 use tonic::service::Routes;
 
@@ -25,6 +27,8 @@ const TRACED: [&str; 4] =
 const PARENT: &str = "traceparent";
 /// How long a process that ends waits for the collector.
 const LAST_EXPORT: Duration = Duration::from_secs(1);
+/// The least time between two warnings about failed exports.
+const WARN_EVERY: Duration = Duration::from_mins(5);
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
@@ -35,6 +39,7 @@ impl Exporter {
     /// Traces the calls of servers that start from now on. `collector` is `host:port`. This needs a runtime.
     pub fn start(collector: &str, replica: &str) -> Result<Exporter, ExporterBuildError> {
         let exporter = SpanExporter::builder().with_tonic().with_endpoint(format!("http://{collector}")).build()?;
+        let exporter = Logged { exporter, warned: Mutex::default() };
         let resource = Resource::builder().with_service_name("holdfast").with_attributes([
             KeyValue::new("service.instance.id", replica.to_owned()),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
@@ -52,6 +57,29 @@ impl Drop for Exporter {
     fn drop(&mut self) {
         // A collector that is away loses the last spans.
         drop(self.0.shutdown_with_timeout(LAST_EXPORT));
+    }
+}
+
+/// An exporter whose failures are logged. The SDK would report either each one or none.
+#[derive(Debug)]
+struct Logged {
+    exporter: SpanExporter,
+    warned: Mutex<Option<Instant>>,
+}
+
+impl trace::SpanExporter for Logged {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        trace::SpanExporter::export(&self.exporter, batch).await.inspect_err(|error| {
+            let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+            if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                *warned = Some(Instant::now());
+                tracing::warn!(%error, "spans are dropped, because the collector at --otlp-endpoint fails");
+            }
+        })
+    }
+
+    fn set_resource(&mut self, resource: &Resource) {
+        trace::SpanExporter::set_resource(&mut self.exporter, resource);
     }
 }
 

@@ -55,6 +55,8 @@ pub(crate) struct Applied {
     pub(crate) rules: Rules,
     /// The ledger's time there, and when the entry was applied here. `None` until an entry was applied since the start.
     pub(crate) time: Option<(Millis, Instant)>,
+    /// The same for the last entry on which a leader stamped its time. Other entries say nothing about clocks.
+    pub(crate) stamped: Option<(Millis, Instant)>,
 }
 
 impl Applied {

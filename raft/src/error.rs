@@ -138,10 +138,31 @@ pub enum Error {
     Removed {
         /// The data directory.
         path: PathBuf,
-        /// The group, and the entry by which it has other members or the group that has superseded it.
+        /// The group, and the entry by which it has other members.
         what: String,
         /// The replica's name.
         name: String,
+    },
+    /// A group that was restored has taken the place of this replica's group.
+    #[error(
+        "{}: {what}: this replica has stopped; keep its directory, which may be newer than what was restored; if the \
+         restore was a mistake, stop the restored replica, remove the file `superseded` here, and start again; \
+         otherwise start with another, empty directory, and run `holdfast member add {name} --address HOST:PORT`",
+        path.display()
+    )]
+    Superseded {
+        /// The data directory.
+        path: PathBuf,
+        /// Both groups, and the replica that was restored.
+        what: String,
+        /// The replica's name.
+        name: String,
+    },
+    /// A restore from a snapshot has failed or was interrupted.
+    #[error("{}: a restore did not finish: repeat `holdfast snapshot restore`, or empty the directory", path.display())]
+    HalfRestored {
+        /// The data directory.
+        path: PathBuf,
     },
     /// A value of the configuration is not allowed.
     #[error("{key}: {why}")]

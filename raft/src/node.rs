@@ -210,7 +210,7 @@ impl Node {
             revision: applied.revision,
             rules: replica.builds.rules_status(applied.rules, rules_hold),
             log_bytes: replica.log.disk_bytes(),
-            clock_skew_ms: applied.time.map(|(ledger, since)| {
+            clock_skew_ms: applied.stamped.map(|(ledger, since)| {
                 let ledger = i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
                 i64::try_from(i128::from(wall_clock()) - ledger).unwrap_or(i64::MAX)
             }),
@@ -310,6 +310,11 @@ impl Node {
         let others = config.initial_members.iter().filter(|(name, _)| *name != config.name);
         let others: Vec<_> = others.map(|(_, address)| address.clone()).collect();
         ask_group(&self.replica.inviter(), &others, &change, deadline).await
+    }
+
+    /// Whether the disk has room for another snapshot. The replica takes none by itself otherwise.
+    pub fn has_room_for_snapshot(&self) -> bool {
+        self.replica.snapshots.has_room(&self.replica.disk, self.replica.config.disk_watermark)
     }
 
     /// Asks for a snapshot now, whether one is due or not. It is written after this returns.

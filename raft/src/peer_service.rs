@@ -315,7 +315,7 @@ impl pb::peer_server::Peer for PeerService {
         let request = request.into_inner();
         let replica = self.check(request.route)?;
         if let Some(other) = request.other {
-            running(&replica).comparison.note_diverged(other);
+            running(&replica).comparison.note_diverged(other, request.rows);
             return Ok(Response::new(pb::DiffersResponse {}));
         }
         if !request.rows.is_empty() {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::applied::{Applied, Position};
 use crate::config::NodeConfig;
-use crate::data_dir::{DirLock, Former, Group, Identity};
+use crate::data_dir::{DirLock, Former, Group, Identity, refuse_half_restored};
 use crate::disk::{DataDisk, DiskReserve, Watermark};
 use crate::divergence::{Checkpoints, Marks, refuse_diverged};
 use crate::election::LeaderContact;
@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::leader_clock::wall_clock;
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::log::LogStore;
-use crate::member_change::refuse_removed;
+use crate::member_change::{refuse_removed, refuse_superseded};
 use crate::peer::{Inviter, Peers};
 use crate::rules::MemberBuilds;
 use crate::running::Running;
@@ -77,6 +77,8 @@ impl Replica {
         let lock = DirLock::take(&dir)?;
         refuse_diverged(&dir, &config.name)?;
         refuse_removed(&dir, &config.name)?;
+        refuse_superseded(&dir, &config.name)?;
+        refuse_half_restored(&dir)?;
         // On a full disk the reserve has to go before anything is written.
         let disk = DataDisk::new(&config.free_space, &dir);
         let reserve = Arc::new(DiskReserve::open(&dir, &disk));

@@ -13,7 +13,7 @@ use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, EntryPayload};
 
 use crate::applied::Position;
-use crate::data_dir::{DirLock, Former, Group, Identity, Marker};
+use crate::data_dir::{DirLock, Former, Group, Identity, Marker, refuse_half_restored};
 use crate::divergence::refuse_diverged;
 use crate::error::Error;
 use crate::log::{LogStore, Segment};
@@ -21,6 +21,9 @@ use crate::replica::open_store;
 use crate::snapshot::{SnapshotDir, meta_of, verify};
 use crate::state_machine::StateMachine;
 use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
+
+/// What a restore from a snapshot writes to a data directory.
+const WRITTEN: [&str; 7] = ["identity", "group", "former", "log", "log-used", "ledger", "snapshots"];
 
 /// What is left of a group, in the data directory of one of its replicas.
 pub struct Remains {
@@ -58,6 +61,7 @@ impl Remains {
     /// Opens the data directory of a replica that is not running, and repairs what a start would repair. In the new
     /// group the replica is at `address`, or where it was.
     pub fn open(data_dir: &Path, address: Option<String>) -> Result<Remains, Error> {
+        refuse_half_restored(data_dir)?;
         let missing =
             || Error::Config { key: "data_dir", why: format!("{} has no replica's data", data_dir.display()) };
         let identity = Identity::load(data_dir)?.ok_or_else(missing)?;
@@ -68,7 +72,7 @@ impl Remains {
     }
 
     /// Puts a snapshot file into an empty data directory, for a replica of this name or else for the first member by
-    /// name. The file stays as it is.
+    /// name. The file stays as it is. Until the group is founded, no replica starts there, and this may be repeated.
     pub fn from_snapshot(
         file: &Path,
         data_dir: &Path,
@@ -82,11 +86,7 @@ impl Remains {
             address_of(members, &name)?;
         }
         let lock = DirLock::take(data_dir)?;
-        // What an interrupted restore has left may be of another snapshot.
-        if Identity::load(data_dir)?.is_some() || data_dir.join("snapshots").exists() {
-            let why = format!("{} has the data of a replica: a snapshot needs an empty directory", data_dir.display());
-            return Err(Error::Config { key: "data_dir", why });
-        }
+        begin_restoring(data_dir)?;
         let snapshots = SnapshotDir::open(&data_dir.join("snapshots"), 1)?;
         let part = snapshots.new_part();
         std::fs::copy(file, &part.path).map_err(Error::io("copy", file))?;
@@ -133,7 +133,7 @@ impl Remains {
     }
 
     /// Makes the replica the only member of a new group, whose index and revision are higher by at least `raise`.
-    /// After an interruption the directory may be opened again, and this repeated.
+    /// After an interruption the restore may be repeated from its beginning.
     pub async fn found_group(mut self, raise: u64) -> Result<Summary, Error> {
         let members = self.members()?;
         let address = self.address.take().map_or_else(|| address_of(&members, &self.name), Ok)?;
@@ -160,7 +160,9 @@ impl Remains {
         let only = Membership::new(vec![[identity.node].into()], BTreeMap::from([(identity.node, member)]));
         self.begin_at(&Position { applied: Some(first), membership: StoredMembership::new(Some(first), only) }, raise)?;
         self.log.purge(first).await.map_err(failed)?;
-        Marker::Removed.clear(&self.data_dir)?;
+        for marker in [Marker::Removed, Marker::Superseded, Marker::Restoring] {
+            marker.clear(&self.data_dir)?;
+        }
         self.summary()
     }
 
@@ -204,6 +206,20 @@ impl Remains {
     fn next_index(&self) -> Result<u64, Error> {
         Ok(self.position()?.applied.map_or(0, |id| id.index + 1))
     }
+}
+
+/// Marks a directory as being restored. What an unfinished restore has left goes, since it may be of another snapshot.
+fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
+    let is_repeated = Marker::Restoring.read(data_dir)?.is_some();
+    for path in WRITTEN.iter().map(|name| data_dir.join(name)).filter(|path| path.exists()) {
+        if !is_repeated {
+            let why = format!("{} has the data of a replica: a snapshot needs an empty directory", data_dir.display());
+            return Err(Error::Config { key: "data_dir", why });
+        }
+        let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        removed.map_err(Error::io("remove", path))?;
+    }
+    Marker::Restoring.write(data_dir, "").map_err(Error::io("write", data_dir))
 }
 
 /// Where a member was. It is found by its name, because an interrupted restore has changed its id.

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use holdfast_statemachine::rules;
 use holdfast_statemachine::store::Options;
-use holdfast_statemachine::{self as ledger, Store};
+use holdfast_statemachine::{self as ledger, Millis, Store};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, Snapshot, StorageIOError};
 use tokio::sync::watch;
@@ -36,6 +36,8 @@ pub struct StateMachine {
 struct Applier {
     store: Arc<Store>,
     position: Position,
+    /// See [`Applied::stamped`].
+    stamped: Option<(Millis, Instant)>,
     applied: watch::Sender<Applied>,
     checkpoints: Arc<Checkpoints>,
     marks: Arc<Marks>,
@@ -48,10 +50,11 @@ impl StateMachine {
         let position = Position::decode(store.position().as_deref())?;
         let clock = store.read(|ledger| ledger.tables().clock());
         let (revision, rules) = (clock.revision, clock.rules);
-        let reached = Applied { log_id: position.applied, revision, rules, time: None };
+        let reached = Applied { log_id: position.applied, revision, rules, time: None, stamped: None };
         let applier = Applier {
             store: store.clone(),
             position,
+            stamped: None,
             applied: watch::Sender::new(reached),
             checkpoints: Arc::default(),
             marks: Arc::default(),
@@ -137,7 +140,7 @@ impl Applier {
         Ok(Reply::default())
     }
 
-    fn apply_proposal(&self, id: LogId, proposal: &Proposal) -> Result<Reply, StorageError> {
+    fn apply_proposal(&mut self, id: LogId, proposal: &Proposal) -> Result<Reply, StorageError> {
         let (index, term) = (id.index, id.leader_id.term);
         self.telemetry.traced.record(index, "commit", None);
         let began = Instant::now();
@@ -157,6 +160,7 @@ impl Applier {
             tracing::debug!(index = id.index, revision, ?cause, ?event, "changed");
         }
         let clock = self.store.read(|ledger| ledger.tables().clock());
+        self.stamped = Some((clock.time, began));
         Ok(Reply { outcomes: applied.outcomes, revision: clock.revision })
     }
 
@@ -164,8 +168,8 @@ impl Applier {
     fn announce(&self) {
         let clock = self.store.read(|ledger| ledger.tables().clock());
         let time = (clock.time > 0).then(|| (clock.time, Instant::now()));
-        let (revision, rules) = (clock.revision, clock.rules);
-        self.applied.send_replace(Applied { log_id: self.position.applied, revision, rules, time });
+        let (revision, rules, stamped) = (clock.revision, clock.rules, self.stamped);
+        self.applied.send_replace(Applied { log_id: self.position.applied, revision, rules, time, stamped });
     }
 }
 
@@ -222,5 +226,25 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
         Ok(self.snapshots.newest().map(|(meta, file)| Snapshot { meta, snapshot: Box::new(file) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_entry_with_a_time_is_compared_with_the_clock() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut machine = StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots")).expect("opens");
+        let entry = |index, payload| Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload };
+        let (applied, timed) = (machine.applied(), Proposal::encode(1_000, &[]).expect("encodes"));
+        machine.apply([entry(1, EntryPayload::Normal(timed))]).await.expect("applies");
+        let stamped = applied.borrow().stamped.expect("it has a time");
+        let untimed = [entry(2, EntryPayload::Blank), entry(3, EntryPayload::Normal(Proposal::mark()))];
+        machine.apply(untimed).await.expect("applies");
+        assert_eq!(applied.borrow().stamped, Some(stamped));
     }
 }

@@ -42,8 +42,8 @@ pub struct Status {
     pub rules: RulesStatus,
     /// The size of the log on disk, in bytes.
     pub log_bytes: u64,
-    /// By how many milliseconds this replica's clock is ahead of the ledger's. `None` before the first entry since the
-    /// start.
+    /// By how many milliseconds this replica's clock is ahead of the ledger's. `None` until it has applied a proposal
+    /// since the start. A proposal that it applied late counts as skew until the next one.
     pub clock_skew_ms: Option<i64>,
     /// Free space where its data is, in bytes.
     pub free_bytes: u64,

@@ -15,7 +15,7 @@ use crate::telemetry::Traces;
 /// A replica's id. It is random and kept in the data directory, and it is never used again after that data is lost.
 pub type NodeId = u64;
 
-/// A group's id. It is random and drawn when the group is formed.
+/// A group's id. It begins with the time at which the group was formed or restored, so a later group has a higher one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u64);
 

@@ -181,6 +181,7 @@ impl Wiring<'_> {
         Comparison {
             rows,
             diverged: std::sync::Mutex::default(),
+            telemetry: replica.telemetry.clone(),
             checkpoints: replica.checkpoints.clone(),
             members: self.members.clone(),
             peers: replica.peers.clone(),

@@ -30,8 +30,6 @@ pub struct Options {
     pub period: Duration,
     /// How many snapshots stay; at least 1.
     pub keep: usize,
-    /// No snapshot is taken for the archive while fewer bytes are free on this replica's disk.
-    pub disk_watermark: u64,
 }
 
 /// Keeps the archive up to date while this replica leads.
@@ -87,7 +85,7 @@ impl Archiver {
             }
             None => false,
         };
-        let has_room = status.free_bytes >= self.options.disk_watermark;
+        let has_room = self.node.has_room_for_snapshot();
         if !is_up_to_date && has_room && self.asked.is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY) {
             self.asked = Some(Instant::now());
             // This fails only if the replica stops.

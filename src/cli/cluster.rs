@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use holdfast::wire::words::counted;
-use holdfast_api::{Client, v1};
+use holdfast_api::{Client, ClientError, v1};
+use tonic::Code;
 
 use super::answers::Answers;
 use super::arguments::ClientArguments;
@@ -227,14 +228,22 @@ pub async fn check(arguments: &ClientArguments) -> Result<(), Failure> {
     })?;
     let mut wrong: Vec<String> = all().flat_map(|it| wrong(it, all())).collect();
     match compared {
-        Ok(v1::CompareResponse { index, alike, differing, unknown }) => {
+        Ok(v1::CompareResponse { index, alike, differing, unknown, learners }) => {
             if arguments.for_people() {
                 output::say(format_args!("these have the same rows at entry {index}: {}", alike.join(", ")))?;
-                for (name, why) in unknown {
-                    output::remark(format_args!("{name} was not compared: {why}"));
+            }
+            for (name, why) in unknown {
+                let line = format!("{name} was not compared: {why}");
+                if !learners.contains(&name) {
+                    wrong.push(line);
+                } else if arguments.for_people() {
+                    output::remark(line);
                 }
             }
             wrong.extend(differing.iter().map(|(name, how)| format!("{name}: {how}")));
+        }
+        Err(error @ ClientError::Other { code: Code::PermissionDenied, .. }) => {
+            output::remark(format_args!("each endpoint checked itself, but the rows were not compared: {error}"));
         }
         Err(error) => wrong.push(format!("the members were not compared: {error}")),
     }

@@ -117,8 +117,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
         match remains.replay(&segment?).await {
             Err(why @ (Error::ArchiveGap { .. } | Error::Undecodable { .. })) => {
                 if !partial {
-                    let how = "empty the data directory, and restore what precedes it with --partial";
-                    return Err(Failure::Refused(format!("archive: {why}: {how}")));
+                    return Err(Failure::Refused(format!("archive: {why}: restore what precedes it with --partial")));
                 }
                 remark(format_args!("warning: the rest of the archive's log is left out: {why}"));
                 break;
@@ -168,6 +167,7 @@ impl Founder {
         remark(describe(&remains.summary()?));
         let Summary { name, cluster, last_log, revision, .. } = remains.found_group(self.raise).await?;
         remark("WARNING: no former member may start again with its data: two groups would give the same addresses");
+        remark("WARNING: if the group still has a quorum, starting this replica stops it: use `member replace`");
         let group = cluster.map(|id| id.to_string()).unwrap_or_default();
         say(format_args!("{name} is the only member of the new group {group}: entry {last_log}, revision {revision}"))
     }

@@ -31,6 +31,12 @@
       help: Whether a member's ledger was found to differ from the majority's
       labels: {member: []}
       panel: Diverged members
+    - name: ledger_broken
+      help: Whether this replica's ledger failed its latest regular check
+    - name: rows_disputed
+      help: Whether this replica leads and has found rows that differ while no majority agrees
+    - name: comparisons_failed
+      help: This leader's comparisons of rows that failed or left out a voter, since the last complete one
     - name: member_lag_entries
       help: Entries of the leader's log that a member lacks, on the leader alone
       labels: {member: []}
@@ -93,6 +99,27 @@
       shown_by:
         holdfast_member_diverged{pod="a",member="c"}: [0, 1]
         holdfast_member_diverged{pod="b",member="c"}: [0, 0]
+    - name: HoldfastLedgerBroken
+      severity: critical
+      expr: holdfast_ledger_broken == 1
+      for: 0m
+      summary: The ledger of {{ $labels.pod }} fails its check, and the replica still serves.
+      shown_by:
+        holdfast_ledger_broken: [0, 1]
+    - name: HoldfastRowsDisputed
+      severity: critical
+      expr: max by (namespace) (holdfast_rows_disputed) == 1
+      for: 0m
+      summary: The members have different rows, and no majority agrees. All of them still serve.
+      shown_by:
+        holdfast_rows_disputed: [0, 1]
+    - name: HoldfastComparisonsFail
+      severity: warning
+      expr: max by (namespace) (holdfast_comparisons_failed) > 2
+      for: 0m
+      summary: The last {{ $value }} comparisons of the voters' rows have failed.
+      shown_by:
+        holdfast_comparisons_failed: [1, 3]
     - name: HoldfastLeaderChangesOften
       severity: warning
       expr: min by (namespace) (increase(holdfast_leader_changes_total[15m])) > 5

@@ -48,6 +48,9 @@ pub fn add_counted(scrape: &mut Scrape, metrics: &Metrics) {
     scrape.add("snapshot_send_duration_seconds", metrics.snapshot_send.clone());
     scrape.add("snapshot_install_duration_seconds", metrics.snapshot_install.clone());
     scrape.add("snapshots_failed_total", metrics.snapshots_failed.clone());
+    scrape.add("ledger_broken", metrics.ledger_broken.clone());
+    scrape.add("rows_disputed", metrics.rows_disputed.clone());
+    scrape.add("comparisons_failed", metrics.comparisons_failed.clone());
     scrape.add("peer_round_trip_seconds", metrics.peer_round_trip.clone());
     scrape.add("egress_moves_total", metrics.moves.clone());
 }

@@ -81,6 +81,9 @@ impl Replica for Node {
         let compared = Node::compare(self, deadline).await?;
         let mut answer = CompareResponse { index: compared.index, ..CompareResponse::default() };
         for member in compared.members {
+            if !member.voter {
+                answer.learners.push(member.name.clone());
+            }
             if let Some(how) = member.difference {
                 answer.differing.insert(member.name, how);
             } else if let Some(why) = member.unknown {

@@ -26,6 +26,7 @@ pub enum Adopt {
     /// All that is held was told, and waiters go on.
     End,
     /// Addresses that are in use, each with its user, at most [`Adopt::ITEMS_MAX`]. Their holders lose them.
+    /// An address that is named with its own holder is one that this holder has given up.
     Revoke(Vec<(IpAddr, Holder)>),
 }
 

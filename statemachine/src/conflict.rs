@@ -34,6 +34,9 @@ impl Conflict {
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Conflict { address, pool, claimed_by, why } = self;
+        if matches!(why, ConflictReason::Revoked { from } if from == claimed_by) {
+            return write!(f, "the grant of {address} of {pool} is out of date: {why}");
+        }
         write!(f, "{address} of {pool} is said to be held by {claimed_by}, but {why}")
     }
 }

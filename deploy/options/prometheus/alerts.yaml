@@ -47,6 +47,30 @@ spec:
           annotations:
             summary: "The ledger of {{ $labels.member }} differs from the majority's. It has stopped and must be replaced."
             runbook_url: https://github.com/holdfast-dev/holdfast/blob/main/docs/runbooks.md#holdfastreplicadiverged
+        - alert: HoldfastLedgerBroken
+          expr: holdfast_ledger_broken == 1
+          for: 0m
+          labels:
+            severity: critical
+          annotations:
+            summary: "The ledger of {{ $labels.pod }} fails its check, and the replica still serves."
+            runbook_url: https://github.com/holdfast-dev/holdfast/blob/main/docs/runbooks.md#holdfastledgerbroken
+        - alert: HoldfastRowsDisputed
+          expr: max by (namespace) (holdfast_rows_disputed) == 1
+          for: 0m
+          labels:
+            severity: critical
+          annotations:
+            summary: "The members have different rows, and no majority agrees. All of them still serve."
+            runbook_url: https://github.com/holdfast-dev/holdfast/blob/main/docs/runbooks.md#holdfastrowsdisputed
+        - alert: HoldfastComparisonsFail
+          expr: max by (namespace) (holdfast_comparisons_failed) > 2
+          for: 0m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The last {{ $value }} comparisons of the voters' rows have failed."
+            runbook_url: https://github.com/holdfast-dev/holdfast/blob/main/docs/runbooks.md#holdfastcomparisonsfail
         - alert: HoldfastLeaderChangesOften
           expr: min by (namespace) (increase(holdfast_leader_changes_total[15m])) > 5
           for: 5m

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use holdfast_statemachine::attachment::{Attach, AttachmentId, PutAgent};
 use holdfast_statemachine::command::{Kubelet, Labels, PutNode};
-use holdfast_statemachine::row::{Holder, PodRef};
-use holdfast_statemachine::{Action, Change, Command, Entry, Ledger as Rows, Rejection, Revision, Source};
+use holdfast_statemachine::row::{AdoptionRow, Holder, PodRef};
+use holdfast_statemachine::{Action, Change, Command, Entry, Ledger as Rows, Rejection, Revision, Row, Source};
 use tokio::sync::watch;
 
 use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
@@ -33,6 +33,16 @@ impl InMemory {
             leads: watch::Sender::new(Some(1)),
             entries: AtomicUsize::new(0),
         }))
+    }
+
+    /// Makes a ledger that has adopted do so again, as a restore does.
+    pub fn restore(&self) {
+        let mut rows = self.0.rows.write().expect("nobody panicked");
+        let restored = Rows::from_rows(rows.tables().rows().map(|(key, row)| match row {
+            Row::Adoption(row) => (key, Row::Adoption(AdoptionRow { complete: false, restored: true, ..row })),
+            row => (key, row),
+        }));
+        *rows = restored.expect("the rows are sound");
     }
 
     /// Makes the replica lead in this term, or follow.

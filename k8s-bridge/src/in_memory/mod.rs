@@ -2,6 +2,8 @@
 
 mod api;
 mod ledger;
+mod objects;
 
 pub use api::{Api, Made, has_event, sign};
 pub use ledger::InMemory;
+pub use objects::keep;

@@ -11,7 +11,7 @@ use super::absence::SHOWN_AGAIN;
 use super::{Readiness, Reconciler};
 use crate::events::{Recorder, Unwritten};
 use crate::feedback::Feedback;
-use crate::in_memory::{Api, InMemory};
+use crate::in_memory::{Api, InMemory, keep};
 use crate::key::Key;
 use crate::lane::Lane;
 use crate::ledger::Ledger;
@@ -101,13 +101,6 @@ impl Fixture {
     fn last_error(&self) -> String {
         self.reconciler.feedback.report.state().last_error.map(|(_, why)| why).unwrap_or_default()
     }
-}
-
-fn keep<T: Watchable>(object: &Value) -> (Key, crate::watch::Live) {
-    let wire = serde_json::from_value(object.clone()).expect("is an object");
-    let (metadata, live) = T::keep(wire).expect("is an object");
-    let namespace = metadata.namespace.clone().unwrap_or_default();
-    (Key { kind: T::KIND, namespace, name: metadata.name }, live)
 }
 
 fn set(replicas: u32) -> Value {

@@ -5,20 +5,22 @@
 //!
 //! A restored group adopts again. There an address that is in use is taken from whoever else holds it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, Conflict, Mode};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Name};
+use holdfast_statemachine::{Action, Name, PoolId, Source};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::claims::{Claims, PoolClaims, names_a_pod};
+use super::claims::{Claims, PoolClaims};
 use super::ended::Ended;
 use super::fit::Unfit;
 use super::restored::Restored;
+use super::waiting_pools::WaitingPools;
 use crate::events::Event;
 use crate::feedback::Feedback;
 use crate::key::Key;
@@ -27,7 +29,7 @@ use crate::objects::Kind;
 use crate::reasons::EventReason;
 use crate::reconcile::{Reconciler, Services};
 use crate::report::{PassedOver, Phase};
-use crate::requests::pause;
+use crate::requests::{answered, pause};
 use crate::term_ledger::{Deposed, TermLedger};
 use crate::watch::Objects;
 
@@ -63,27 +65,28 @@ impl<L: Ledger> Adoption<L> {
     /// Adopts everything that the first lists show.
     pub async fn complete(&self, reconciler: &Reconciler<L>, services: &Services<L>) -> Result<(), Deposed> {
         self.feedback.report.enter(Phase::Adopting);
-        let is_restored = self.ledger.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.restored));
+        let is_restored = self.claims().is_restored();
         if is_restored {
             self.update_pools().await?;
         }
         self.declare(reconciler).await?;
+        let mut failures = 0;
+        while is_restored && let Some(why) = self.make_way(services).await? {
+            warn!(why, "the adoption waits");
+            self.feedback.report.failed(&why);
+            sleep(pause(failures)).await;
+            failures += 1;
+            self.update_pools().await?;
+        }
         let mut passed_over = PassedOver::default();
-        let claims = Claims { ledger: &self.ledger, cache: &self.objects.cache, mode: self.mode };
-        let PoolClaims { used, others, left_out } = claims.of_pools();
+        let (items, left_out) = self.claimed(services).await;
         for (pool, why) in left_out {
             self.pass_over(pool, why, &mut passed_over);
         }
-        let (mut running, mut external) = (Vec::new(), Vec::new());
-        if self.mode == Mode::Standalone {
-            // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim there.
-            running = claims.of_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
-            external = services.to_adopt().await;
-            external.extend(claims.of_egresses());
-        }
-        let items = [used, running, others, external];
         if is_restored {
             self.overrule(items, &mut passed_over).await?;
+            // Ranges that a pool kept only for the claims are leaving again.
+            self.update_pools().await?;
         } else {
             self.hold(&items.concat(), &mut passed_over).await?;
         }
@@ -95,14 +98,36 @@ impl<L: Ledger> Adoption<L> {
         Ok(())
     }
 
+    fn claims(&self) -> Claims<'_, L> {
+        Claims { ledger: &self.ledger, cache: &self.objects.cache, mode: self.mode }
+    }
+
+    /// All claims in the order of their adoption, and the entries that cannot be adopted.
+    async fn claimed(&self, services: &Services<L>) -> ([Vec<AdoptItem>; 4], Vec<(Key, String)>) {
+        let claims = self.claims();
+        let PoolClaims { used, others, left_out } = claims.of_pools();
+        let (mut running, mut external) = (Vec::new(), Vec::new());
+        if self.mode == Mode::Standalone {
+            // A restored ledger may refuse the entry of a Pod, so every Pod makes its own claim there.
+            let is_restored = claims.is_restored();
+            running = claims.of_running_pods(used.iter().chain(&others).filter(|_| !is_restored));
+            external = services.to_adopt().await;
+            external.extend(claims.of_egresses());
+        }
+        ([used, running, others, external], left_out)
+    }
+
     /// Gives the pools of a restored ledger the ranges that they have now. The reconciler might first wait to bind
     /// Pods, which an adoption refuses. Nothing is at risk here, because the claims of all Pods follow.
     async fn update_pools(&self) -> Result<(), Deposed> {
         for kind in [Kind::IpPool, Kind::ExternalIpPool] {
-            for (_, live) in self.objects.cache.all(kind) {
+            let mut pools = self.objects.cache.all(kind);
+            // Of two pools that overlap, the older one comes into force.
+            pools.sort_by_key(|(_, live)| live.object.as_ref().ok().and_then(|it| it.metadata().creation_timestamp));
+            for (_, live) in pools {
                 let Some(put) = live.asked_pool() else { continue };
                 let known = self.ledger.read(|it| Some(it.tables().pools().get(&put.pool)?.wanted.ranges.clone()));
-                if known.is_some_and(|ranges| ranges != put.ranges) {
+                if known.is_none_or(|ranges| ranges != put.ranges) {
                     // The reconciler reports a refusal later.
                     self.act(Action::PutPool(put)).await?;
                 }
@@ -111,21 +136,66 @@ impl<L: Ledger> Adoption<L> {
         Ok(())
     }
 
+    /// Brings the ranges into force in which addresses are claimed. Returns why the adoption has to wait, if it has to.
+    async fn make_way(&self, services: &Services<L>) -> Result<Option<String>, Deposed> {
+        if self.ledger.read(|it| it.tables().pools().values().all(|row| row.waiting.is_none())) {
+            return Ok(None);
+        }
+        let gone = match self.vanished_pools().await {
+            Ok(gone) => gone,
+            Err(why) => return Ok(Some(why)),
+        };
+        let restored = Restored { claims: self.claims() };
+        let ([used, running, others, external], _) = self.claimed(services).await;
+        // A Pod does not say which pool gave its address, so the ledger is believed if it knows.
+        let items = [used, restored.unrecorded(running), others, external].concat();
+        let in_use = self.claims().addresses_of_pods();
+        let (actions, outdated) = self.ledger.read(|it| WaitingPools::new(it, self.mode).way(&items, in_use, &gone));
+        for action in actions {
+            if let Some(why) = self.act(action).await? {
+                warn!(why, "a pool of the restored ledger stays as it is");
+            }
+        }
+        self.revoke(&outdated).await?;
+        let items = restored.unrecorded(self.claimed(services).await.0.concat());
+        Ok(self.ledger.read(|it| WaitingPools::new(it, self.mode).obstacle(&items)))
+    }
+
+    /// The pools of the ledger of which the API server says that they are gone.
+    async fn vanished_pools(&self) -> Result<BTreeSet<PoolId>, String> {
+        let pools: Vec<PoolId> = self.ledger.read(|ledger| {
+            let ours = ledger.tables().pools().iter().filter(|(_, row)| row.source == Source::Kubernetes);
+            ours.map(|(pool, _)| pool.clone()).collect()
+        });
+        let mut gone = BTreeSet::new();
+        for pool in pools {
+            let key = Key::pool(&pool);
+            if self.objects.cache.uid(&key).is_none()
+                && answered(self.objects.fetch(&key)).await.map_err(|why| format!("{key}: {why}"))?.is_err()
+            {
+                gone.insert(pool);
+            }
+        }
+        Ok(gone)
+    }
+
     /// Adopts claims into a restored ledger. What is in use is first taken from whoever else holds it there.
     async fn overrule(&self, items: [Vec<AdoptItem>; 4], passed_over: &mut PassedOver) -> Result<(), Deposed> {
-        let restored = Restored { ledger: &self.ledger, cache: &self.objects.cache };
+        let restored = Restored { claims: self.claims() };
         let [used, running, others, external] = &items;
-        let certain: Vec<&AdoptItem> = used.iter().chain(running).chain(external).collect();
-        // The status of a Pod shows neither its further interfaces nor an address that it has just got.
-        let likely: Vec<&AdoptItem> = others.iter().filter(|item| names_a_pod(item)).collect();
-        let revoked = restored.to_revoke(&[certain, likely]);
+        let revoked = restored.to_revoke(used.iter().chain(running).chain(external).collect(), others);
+        self.revoke(&revoked).await?;
+        for part in items {
+            self.hold(&restored.unrecorded(part), passed_over).await?;
+        }
+        Ok(())
+    }
+
+    async fn revoke(&self, revoked: &[(IpAddr, Holder)]) -> Result<(), Deposed> {
         for entry in revoked.chunks(ENTRY_MAX) {
             if let Some(why) = self.propose(Adopt::Revoke(entry.to_vec())).await? {
                 warn!(why, "addresses that are in use stay with their holders, and are listed as conflicts");
             }
-        }
-        for part in items {
-            self.hold(&restored.unrecorded(part), passed_over).await?;
         }
         Ok(())
     }
@@ -247,3 +317,6 @@ fn about(conflict: &Conflict) -> Key {
         Holder::Named { .. } | Holder::Observed { .. } => Key::pool(&conflict.pool),
     }
 }
+
+#[cfg(test)]
+mod tests;

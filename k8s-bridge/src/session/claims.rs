@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
-use holdfast_statemachine::command::{Grant, Owner, PodOwner, StatefulSetId};
-use holdfast_statemachine::row::{PoolId, PoolKind};
-use holdfast_statemachine::{Action, Name, address};
+use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
+use holdfast_statemachine::row::{GrantRow, Holder, PoolId, PoolKind};
+use holdfast_statemachine::{Action, Name, Range, Source, address, pool_spec};
 use serde_json::Value;
 
 use crate::key::Key;
@@ -43,6 +43,11 @@ pub struct PoolClaims {
 }
 
 impl<L: Ledger> Claims<'_, L> {
+    /// Whether the ledger was restored.
+    pub fn is_restored(&self) -> bool {
+        self.ledger.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.restored))
+    }
+
     /// The claims of entries of `IPPool.status`.
     pub fn of_pools(&self) -> PoolClaims {
         let mut claims = PoolClaims::default();
@@ -96,10 +101,40 @@ impl<L: Ledger> Claims<'_, L> {
                     uid: live.uid.clone(),
                     ..PodOwner::default()
                 };
-                items.push(AdoptItem::Address { pool, address, by: AdoptedBy::Owner(Owner::Pod(owner)) });
+                let ordinal = if self.is_restored() { self.ordinal_of(&key, &pool) } else { None };
+                let by = ordinal.unwrap_or(AdoptedBy::Owner(Owner::Pod(owner)));
+                items.push(AdoptItem::Address { pool, address, by });
             }
         }
         items
+    }
+
+    /// The addresses that Pods run with, whether a pool gives them or not.
+    pub fn addresses_of_pods(&self) -> BTreeSet<IpAddr> {
+        self.cache.all(Kind::Pod).into_iter().flat_map(|(_, live)| addresses_in_use(&live)).collect()
+    }
+
+    /// Whether a grant is of a Pod that has ended, or of an ordinal that has no Pod and is not wanted of this pool.
+    pub fn is_abandoned(&self, grant: &GrantRow) -> bool {
+        match &grant.holder {
+            Holder::Pod { pod, source: Source::Kubernetes } => {
+                self.running(&by_name(&pod.namespace, &pod.name)).is_none_or(|(runs, _)| runs.uid != pod.uid)
+            }
+            Holder::Ordinal { id, ordinal, .. } => {
+                let is_ours = self.ledger.recorded(&ObjectId::Reservation(id.clone())).is_some();
+                let pod = self.running(&by_name(&id.namespace, &format!("{}-{ordinal}", id.name).into()));
+                is_ours && pod.is_none() && !self.wants(id, *ordinal, &grant.pool.name)
+            }
+            _ => false,
+        }
+    }
+
+    /// The ordinal of a Pod, if the Pod draws from this pool.
+    fn ordinal_of(&self, pod: &Key, pool: &PoolId) -> Option<AdoptedBy> {
+        let (pod, pools) = self.running(&by_name(&pod.namespace, &pod.name))?;
+        let (id, ordinal) = pod.ordinal.clone().filter(|_| pools.contains(&pool.name))?;
+        let uid = self.cache.uid(&Key::stateful_set(&id)).unwrap_or_default();
+        Some(AdoptedBy::Ordinal { id, uid, ordinal, pod: Some(pod), pools })
     }
 
     /// The claims of Egresses. Those that a Node carries go first, and otherwise older ones.
@@ -163,6 +198,11 @@ impl<L: Ledger> Claims<'_, L> {
     /// Whether an owner is an ordinal that is wanted of this pool, or one whose Pod runs.
     fn is_wanted(&self, pool: &Name, by: &AdoptedBy) -> bool {
         let AdoptedBy::Ordinal { id, ordinal, pod, .. } = by else { return false };
+        pod.is_some() || self.wants(id, *ordinal, pool)
+    }
+
+    /// Whether a StatefulSet wants an address of this pool for an ordinal.
+    fn wants(&self, id: &StatefulSetId, ordinal: u32, pool: &Name) -> bool {
         let spec = || {
             let live = self.cache.get(&Key::stateful_set(id))?;
             let namespace = self.cache.namespace(&id.namespace);
@@ -171,11 +211,10 @@ impl<L: Ledger> Claims<'_, L> {
                 _ => None,
             }
         };
-        pod.is_some()
-            || spec().is_some_and(|spec| {
-                let is_wanted = *ordinal >= spec.start && ordinal - spec.start < spec.replicas;
-                is_wanted && spec.pools.contains(pool)
-            })
+        spec().is_some_and(|spec| {
+            let is_wanted = ordinal >= spec.start && ordinal - spec.start < spec.replicas;
+            is_wanted && spec.pools.contains(pool)
+        })
     }
 
     /// Whether the Pod that a claim is for runs with the address.
@@ -184,12 +223,38 @@ impl<L: Ledger> Claims<'_, L> {
         self.cache.get(&pod).is_some_and(|live| addresses_in_use(&live).contains(&address))
     }
 
-    /// The IPPool whose ranges in force have an address.
+    /// The IPPool whose ranges in force have an address. In a restored ledger it may also be one that waits for it.
     fn pool_of(&self, address: IpAddr) -> Option<PoolId> {
+        let is_restored = self.is_restored();
         self.ledger.read(|ledger| {
-            let mut pools = ledger.tables().pools().iter().filter(|(id, _)| id.kind == PoolKind::IpPool);
-            pools.find(|(_, row)| row.ranges.iter().any(|range| range.contains(address))).map(|(id, _)| id.clone())
+            let pools = || ledger.tables().pools().iter().filter(|(id, _)| id.kind == PoolKind::IpPool);
+            let found = pools().find(|(_, row)| has(&row.ranges, address)).or_else(|| {
+                let mut waiting = pools().filter(|(_, row)| is_restored && row.waiting.is_some());
+                waiting.find(|(_, row)| pool_spec::usable_in(self.mode, &row.wanted).is_ok_and(|it| has(&it, address)))
+            });
+            found.map(|(id, _)| id.clone())
         })
+    }
+}
+
+fn by_name(namespace: &Name, name: &Name) -> ListedPod {
+    ListedPod { name: name.clone(), namespace: namespace.clone(), container_id: None, if_name: None }
+}
+
+/// Whether one of these ranges has an address.
+pub(super) fn has(ranges: &[Range], address: IpAddr) -> bool {
+    ranges.iter().any(|range| range.contains(address))
+}
+
+/// The address of a claim, with its pool. Those of an Egress are the ones that it has of pools and that Nodes carry.
+pub(super) fn addresses(item: &AdoptItem) -> Vec<(PoolId, IpAddr)> {
+    match item {
+        AdoptItem::Address { pool, address, .. } => vec![(pool.clone(), *address)],
+        AdoptItem::Egress { put, placed, .. } => {
+            let pool = |name| PoolId { kind: PoolKind::ExternalIpPool, name };
+            let of_pools = put.items.iter().filter_map(|it| Some((pool(it.pool.clone()?), it.address?)));
+            of_pools.filter(|(_, address)| placed.iter().any(|(carried, _)| carried == address)).collect()
+        }
     }
 }
 

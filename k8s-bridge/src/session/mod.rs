@@ -9,7 +9,8 @@
 //! | `until_fit` | waits until it is, or refuses a group that has never adopted |
 //! | `claims` | reads what the Kubernetes API says about who holds which address |
 //! | `restored` | compares that with a restored ledger |
-//! | `adoption` | makes it the ledger's state, on the first start of a group and after a restore |
+//! | `waiting_pools` | finds what keeps claimed ranges of a restored ledger from coming into force |
+//! | `adoption` | makes the claims the ledger's state, on the first start of a group and after a restore |
 //! | `lane_session` | runs one lane during one term |
 //! | `leader_session` | runs the bridge during one term |
 //! | `term_client` | keeps a replica that does not lead from writing |
@@ -31,6 +32,7 @@ mod restored;
 mod run;
 mod term_client;
 mod until_fit;
+mod waiting_pools;
 
 #[cfg(test)]
 mod tests;

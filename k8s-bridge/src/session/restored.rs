@@ -5,50 +5,77 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::Owner;
-use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Name, Source};
+use holdfast_statemachine::row::{GrantRow, Holder};
+use holdfast_statemachine::{Family, Name, Source};
 
-use super::claims::pod_of;
+use super::claims::{Claims, addresses, has, names_a_pod, pod_of};
 use crate::key::Key;
 use crate::ledger::Ledger;
-use crate::term_ledger::TermLedger;
-use crate::watch::Cache;
 
 /// A restored ledger, and the objects that were listed.
 pub struct Restored<'a, L> {
-    /// The ledger.
-    pub ledger: &'a TermLedger<L>,
-    /// The objects.
-    pub cache: &'a Cache,
+    /// What reads both.
+    pub claims: Claims<'a, L>,
 }
 
 impl<L: Ledger> Restored<'_, L> {
-    /// The addresses that are in use and that the ledger does not have for their users. `ranks` are the claims of the
-    /// users, the most certain first. Within a rank the ledger decides between two users of one address.
-    pub fn to_revoke(&self, ranks: &[Vec<&AdoptItem>]) -> Vec<(IpAddr, Holder)> {
+    /// What the ledger has to give up for the claims: R16.38. `certain` are those of addresses that are seen in use,
+    /// and `others` the other entries of pools. Between two equally certain users of an address the ledger decides.
+    pub fn to_revoke<'b>(&self, certain: Vec<&'b AdoptItem>, others: &'b [AdoptItem]) -> Vec<(IpAddr, Holder)> {
+        // The status of a Pod shows neither its further interfaces nor an address that it has just got.
+        let likely = others.iter().filter(|item| names_a_pod(item)).collect();
+        let heirs = others.iter().filter(|item| self.inherits(item)).collect();
         let (mut decided, mut revoked) = (BTreeSet::new(), Vec::new());
-        for rank in ranks {
+        for rank in [certain, likely, heirs] {
             let mut contested = Vec::new();
             for item in rank {
-                for address in addresses(item) {
+                for (_, address) in addresses(item) {
                     if self.agrees(item, address) {
                         decided.insert(address);
                     } else {
-                        contested.push((address, holder(item)));
+                        contested.push((address, item));
                     }
                 }
             }
-            revoked.extend(contested.into_iter().filter(|(address, _)| decided.insert(*address)));
+            contested.retain(|(address, _)| decided.insert(*address));
+            for (address, item) in contested {
+                revoked.push((address, holder(item)));
+                revoked.extend(self.replaced_by(item).into_iter().filter(|(address, _)| decided.insert(*address)));
+            }
         }
         revoked
+    }
+
+    /// Whether the ledger has the address of a claim for a holder that is gone, with which it would soon be freed.
+    fn inherits(&self, item: &AdoptItem) -> bool {
+        let AdoptItem::Address { pool, address, .. } = item else { return false };
+        self.grant(*address).is_some_and(|grant| grant.pool == *pool && self.claims.is_abandoned(&grant))
+    }
+
+    /// The addresses that would keep an ordinal from getting the one that its Pod has: R16.24.
+    fn replaced_by(&self, item: &AdoptItem) -> Vec<(IpAddr, Holder)> {
+        let AdoptItem::Address { pool, address, by: AdoptedBy::Ordinal { id, ordinal, pod: Some(_), .. } } = item
+        else {
+            return Vec::new();
+        };
+        let held = self.claims.ledger.read(|ledger| {
+            let is_given = ledger.tables().pools().get(pool).is_some_and(|row| has(&row.ranges, *address));
+            if is_given { ledger.addresses_of_ordinal(id, *ordinal) } else { Vec::new() }
+        });
+        let of_family = held.into_iter().filter(|held| Family::of(*held) == Family::of(*address));
+        of_family.filter_map(|held| Some((held, self.grant(held)?.holder))).collect()
+    }
+
+    fn grant(&self, address: IpAddr) -> Option<GrantRow> {
+        self.claims.ledger.read(|ledger| ledger.tables().grants().get(&address).cloned())
     }
 
     /// The claims that may be news to the ledger.
     pub fn unrecorded(&self, mut items: Vec<AdoptItem>) -> Vec<AdoptItem> {
         items.retain_mut(|item| {
-            let agrees = addresses(item).into_iter().all(|address| self.agrees(item, address));
+            let agrees = addresses(item).into_iter().all(|(_, address)| self.agrees(item, address));
             let AdoptItem::Egress { put, chosen, .. } = item else { return !agrees };
-            let recorded = self.ledger.read(|it| it.tables().egresses().get(&put.name).map(|row| row.uid.clone()));
+            let recorded = self.claims.ledger.read(|it| Some(it.tables().egresses().get(&put.name)?.uid.clone()));
             // An Egress that is recorded would keep the older choice, unless it asks for its address: R16.27.
             if !agrees && recorded.as_ref() == Some(&put.uid) {
                 chosen.clear();
@@ -60,7 +87,7 @@ impl<L: Ledger> Restored<'_, L> {
 
     /// Whether the ledger has an address for whom a claim says.
     fn agrees(&self, item: &AdoptItem, address: IpAddr) -> bool {
-        let held = self.ledger.read(|ledger| ledger.tables().grants().get(&address).map(|row| row.holder.clone()));
+        let held = self.grant(address).map(|row| row.holder);
         let is_for = |pod: &Key| pod_of(item).is_some_and(|(.., claimed)| claimed == *pod);
         match (held, item) {
             // Every Pod of the ordinal's name uses its address, and the reconciler binds the present one.
@@ -69,7 +96,7 @@ impl<L: Ledger> Restored<'_, L> {
             }
             (Some(Holder::Pod { pod, .. }), _) => {
                 let key = Key::pod(&pod.namespace, &pod.name);
-                is_for(&key) && self.cache.uid(&key) == Some(pod.uid)
+                is_for(&key) && self.claims.cache.uid(&key) == Some(pod.uid)
             }
             // The status of a pool does not show the UID of a named owner.
             (Some(Holder::Named { name, uid, .. }), AdoptItem::Address { by: AdoptedBy::Owner(owner), .. }) => {
@@ -77,17 +104,6 @@ impl<L: Ledger> Restored<'_, L> {
             }
             (Some(Holder::Egress { name }), AdoptItem::Egress { put, .. }) => name == put.name,
             _ => false,
-        }
-    }
-}
-
-/// The address of a claim. Those of an Egress are the ones that it has of pools and that Nodes carry.
-fn addresses(item: &AdoptItem) -> Vec<IpAddr> {
-    match item {
-        AdoptItem::Address { address, .. } => vec![*address],
-        AdoptItem::Egress { put, placed, .. } => {
-            let of_pools = put.items.iter().filter(|it| it.pool.is_some()).filter_map(|it| it.address);
-            of_pools.filter(|address| placed.iter().any(|(carried, _)| carried == address)).collect()
         }
     }
 }

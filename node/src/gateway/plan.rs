@@ -40,8 +40,6 @@ pub struct Plan<'a> {
     pub pods: BTreeMap<IpAddr, Pod<'a>>,
     /// The destinations to which traffic is left alone.
     pub internal: Networks,
-    /// The addresses that need a lease.
-    pub fenced: Networks,
     pub uplinks: Vec<String>,
 }
 
@@ -66,19 +64,30 @@ impl<'a> Plan<'a> {
         let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
         let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
         let internal = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
-        // An address may outlive its pool. A pool that has an address of the Node by mistake must not cut the Node off.
-        let held = exits.keys().copied().map(IpNet::from).chain(network.ours().map(|it| it.network));
-        let fenced = orders.pools.iter().copied().chain(held).collect();
-        let of_nodes = network.theirs().map(|it| it.network.addr()).chain(orders.nodes.values().flatten().copied());
-        let is_held = |address: &IpAddr| {
-            orders.assignments.get(address).is_some_and(|it| it.epoch != 0) && exits.contains_key(address)
-        };
-        let fenced = of_nodes.filter(|address| !is_held(address)).fold(fenced, Networks::without);
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
         let shown = network.theirs().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
         let uplinks = uplinks(network, shown.chain(exits.values().map(|exit| exit.link)));
         let uplinks = uplinks.iter().map(|link| network.links[link].name.clone()).collect();
-        Plan { options, orders, network, exits, pods, internal, fenced, uplinks }
+        Plan { options, orders, network, exits, pods, internal, uplinks }
+    }
+
+    /// The addresses of pools that traffic leaves from.
+    pub fn leased(&self) -> impl Iterator<Item = IpAddr> {
+        self.exits.keys().copied().filter(|address| self.orders.assignments[address].epoch != 0)
+    }
+
+    /// The same, and those that are still on an interface.
+    pub fn held(&self) -> impl Iterator<Item = IpAddr> {
+        self.leased().chain(self.network.ours().map(|it| it.network.addr()))
+    }
+
+    /// The addresses that need a lease. A pool that has addresses of Pods or Nodes by mistake must not cut these off.
+    pub fn fenced(&self) -> Networks {
+        let Orders { pools, networks, nodes, .. } = self.orders;
+        let is_apart = |pool: &IpNet| !networks.iter().any(|it| it.contains(pool) || pool.contains(it));
+        let of_nodes = self.network.theirs().map(|it| it.network.addr()).chain(nodes.values().flatten().copied());
+        let pools = of_nodes.fold(pools.iter().copied().filter(is_apart).collect(), Networks::without);
+        pools.all().chain(self.held().map(IpNet::from)).collect()
     }
 
     pub fn local_pods(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_announce::Lan;
 use holdfast_api::v1;
+use netlink_packet_route::link::LinkFlags;
 use tokio::sync::mpsc::UnboundedSender;
 use tracing::{debug, info, warn};
 
@@ -65,6 +66,7 @@ pub struct Plane {
     orders: Option<Orders>,
     claims: BTreeMap<IpAddr, Claim>,
     swept: Swept,
+    dead_links: BTreeSet<u32>,
     trouble: String,
 }
 
@@ -101,6 +103,7 @@ impl Plane {
             orders: None,
             claims,
             swept,
+            dead_links: BTreeSet::new(),
             trouble,
         };
         plane.report(Vec::new());
@@ -169,7 +172,8 @@ impl Plane {
         let has_ended = |address: &IpAddr, claim: &mut Claim| {
             orders.assignments.get(address).is_none_or(|it| it.epoch != claim.epoch)
         };
-        let ended = self.claims.extract_if(.., has_ended).filter(|(_, claim)| claim.is_carried());
+        // A static address stays on its Node, so it is not handed over.
+        let ended = self.claims.extract_if(.., has_ended).filter(|(_, claim)| claim.is_carried() && claim.epoch != 0);
         let ended: BTreeSet<_> = ended.map(|(address, _)| address).collect();
         if !ended.is_empty() {
             let hand_overs = self.state.time("conntrack", || connections::export(&self.netfilter, &ended))?;
@@ -185,12 +189,17 @@ impl Plane {
         let state = self.state.clone();
         self.network = Network::read(&self.route)?;
         if !orders.has_routes {
-            // The predecessor's tables serve until the leader has listed the Pods.
+            // The predecessor's tables serve until the leader has listed the Pods, unless somebody has removed the fence.
+            if self.fence_checks()?.is_empty() {
+                self.claims.clear();
+            }
             let kept = self.network.ours().filter(|it| self.claims.contains_key(&it.network.addr()));
-            return self.set_addresses(&kept.map(|it| (it.network.addr(), it.link)).collect());
+            return self.set_addresses(&kept.map(|it| (it.network.addr(), it.link)).collect()).map(drop);
         }
         let ways =
             state.time("routes", || Ways::put(&self.route, &mut self.network, &self.node, &self.options, orders))?;
+        let pooled = ways.exits.iter().filter(|(address, _)| orders.assignments[*address].epoch != 0);
+        let links = self.check_links(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)).collect());
         let exits = self.claim(orders, ways.exits);
         let taken: Vec<_> = self.claims.iter().filter(|(_, it)| it.phase == Phase::Clear).map(|(it, _)| *it).collect();
         let failpoints = (!taken.is_empty()).then(|| self.failpoints.clone());
@@ -203,9 +212,10 @@ impl Plane {
         }
         state.time("tables", || self.set_tables(&plan, ways.tunnel.as_ref().ok().copied()))?;
         reach("mapped");
-        let pooled = plan.exits.iter().filter(|(address, _)| self.claims[*address].epoch != 0);
-        state
-            .time("addresses", || self.set_addresses(&pooled.map(|(address, exit)| (*address, exit.link)).collect()))?;
+        let pooled = plan.leased().map(|address| (address, plan.exits[&address].link)).collect();
+        for (address, error) in state.time("addresses", || self.set_addresses(&pooled))? {
+            self.claims.entry(address).and_modify(|claim| claim.obstruct(error.to_string(), Instant::now()));
+        }
         reach("addressed");
         for claim in self.claims.values_mut().filter(|claim| claim.phase == Phase::Clear) {
             (claim.phase, claim.obstacle) = (Claim::CARRIED, None);
@@ -219,7 +229,7 @@ impl Plane {
         state
             .pods
             .send_replace(Some(plan.local_pods().map(|(address, it)| (address, it.route.pod_uid.clone())).collect()));
-        self.count(&plan).and(ways.tunnel.map(drop))
+        self.count(&plan).and(ways.tunnel).and(links)
     }
 
     /// Begins a claim for each new address. Returns the exits of those that may be installed.
@@ -246,13 +256,27 @@ impl Plane {
         clear
     }
 
+    fn fence_checks(&self) -> io::Result<Present> {
+        Ok(Present::read(&self.netfilter, fence::TABLE)?.without(&fence::grants()))
+    }
+
+    /// Fails from when the link of an address has no carrier until it has one again, so that the address stays away.
+    fn check_links(&mut self, in_use: Vec<u32>) -> io::Result<()> {
+        let links = &self.network.links;
+        self.dead_links.extend(in_use);
+        self.dead_links.retain(|link| links.get(link).is_some_and(|it| !it.flags.contains(LinkFlags::LowerUp)));
+        self.dead_links
+            .first()
+            .map_or(Ok(()), |link| Err(io::Error::other(format!("the interface {} is down", links[link].name))))
+    }
+
     fn set_tables(&self, plan: &Plan, tunnel_mtu: Option<u32>) -> io::Result<()> {
         let mut transaction = Transaction::begin();
-        let checks = Present::read(&self.netfilter, fence::TABLE)?.without(&fence::grants());
+        let checks = self.fence_checks()?;
         if checks.is_empty() {
             transaction.declare(&fence::grants());
         }
-        transaction.update(&fence::checks(&plan.fenced, &plan.uplinks), &checks);
+        transaction.update(&fence::checks(&plan.fenced(), &plan.uplinks), &checks);
         let tunnel = tunnel_mtu.map(|_| plan.tunnel());
         for (id, table) in [(INET, Some(plan.inet(tunnel_mtu))), (TUNNEL, tunnel), (BRIDGE, plan.bridge())] {
             match (table, Present::read(&self.netfilter, id)?) {
@@ -264,16 +288,18 @@ impl Plane {
         transaction.commit(&self.netfilter)
     }
 
-    /// The lifetimes only clean up after an agent that does not come back.
-    fn set_addresses(&self, wanted: &BTreeSet<(IpAddr, u32)>) -> io::Result<()> {
+    /// Returns those that the kernel refuses. The lifetimes only clean up after an agent that does not come back.
+    fn set_addresses(&self, wanted: &BTreeSet<(IpAddr, u32)>) -> io::Result<Vec<(IpAddr, io::Error)>> {
         let least = u32::try_from(self.options.restart_lease.as_secs()).unwrap_or(0) + LINGER;
         let present: BTreeMap<_, _> =
             self.network.ours().map(|it| ((it.network.addr(), it.link), it.seconds_left)).collect();
         for (address, link) in present.keys().filter(|it| !wanted.contains(it)) {
             routing::remove_address(&self.route, *link, *address)?;
         }
-        let mut due = wanted.iter().filter(|it| present.get(it).is_none_or(|left| *left < least));
-        due.try_for_each(|(address, link)| routing::put_address(&self.route, *link, *address, least + LINGER))
+        let due = wanted.iter().filter(|it| present.get(it).is_none_or(|left| *left < least));
+        let put =
+            |&(address, link)| Some((address, routing::put_address(&self.route, link, address, least + LINGER).err()?));
+        Ok(due.filter_map(put).collect())
     }
 
     fn send_frames(&mut self, now: Instant, which: fn(&Claim) -> bool) -> bool {

@@ -135,9 +135,12 @@ impl Plan<'_> {
 
     fn guard(&self, table: &mut Table) {
         // An Egress address answers echo requests and neighbour discovery. This comes before a NodePort's DNAT.
-        table.networks("fenced", &self.fenced);
-        let inbound = both(|rule| rule.within(Destination, "fenced").goto("inbound"));
-        table.chain("guard", Some(Hook::Filter(PreRouting, -110)), inbound);
+        table.set("held", self.held());
+        let held = both(|rule| rule.within(Destination, "held").goto("inbound"));
+        // What still comes from outside for an address that has moved on is not forwarded.
+        table.networks("fenced", &self.fenced());
+        let former = both(|rule| rule.within(Destination, "fenced").outside(Source, "internal").goto("inbound"));
+        table.chain("guard", Some(Hook::Filter(PreRouting, -110)), [held, former].concat());
         let mut allowed = vec![Rule::any().has_any_of(Field::State, KNOWN), icmp(Family::V4, 8)];
         allowed.extend([128, 135, 136].map(|kind| icmp(Family::V6, kind)));
         table.chain("inbound", None, allowed.into_iter().map(Rule::accept).chain([Rule::any().discard()]));
@@ -185,8 +188,7 @@ impl Plan<'_> {
         network.links.keys().find_map(|link| bridge(*link))?;
         let mut table = Table::new(BRIDGE);
         let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && bridge(it.link).is_some());
-        let internal = Family::BOTH.into_iter().flat_map(|family| self.internal.of(family));
-        table.networks("near", &lans.map(|route| route.destination).chain(internal).collect());
+        table.networks("near", &lans.map(|route| route.destination).chain(self.internal.all()).collect());
         let bridged = |only_on_link: bool| {
             self.local_pods().filter(|(_, pod)| pod.route.selected).filter_map(move |(address, _)| {
                 let route = network.route_to(address).filter(|route| !only_on_link || route.gateway.is_none())?;

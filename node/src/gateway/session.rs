@@ -24,6 +24,8 @@ const HEARTBEAT: Duration = Duration::from_millis(500);
 const FAREWELL: Duration = Duration::from_secs(4);
 /// With every so many orders the fence gets its addresses again, in case that somebody has changed them.
 const REPAIR: u64 = 10;
+/// After the kernel has refused so many orders in a row, the Node says that it cannot carry addresses.
+const REFUSED_MAX: u32 = 3;
 
 /// The one stream that the agent obeys. What it reports there, it reports after it has left all others.
 struct Stream {
@@ -49,6 +51,8 @@ pub struct Session {
     stopping: Option<(Instant, Duration)>,
     /// The end of the last lease whose lapse was counted.
     lapsed: Option<Instant>,
+    /// How many orders in a row the kernel has refused.
+    refused: u32,
 }
 
 impl Session {
@@ -71,6 +75,7 @@ impl Session {
             report,
             stopping: None,
             lapsed: None,
+            refused: 0,
         }
     }
 
@@ -133,8 +138,9 @@ impl Session {
             // A late answer would shorten the lease again.
             self.stream.iter_mut().for_each(|stream| stream.armed.clear());
         }
-        // A new connection is sooner than TCP's next attempt on the old one.
-        if self.stream.as_ref().is_some_and(|stream| now > stream.heard + self.lease) {
+        // A new connection is sooner than TCP's next attempt on the old one. The first order may wait for the ledger.
+        let patience = |stream: &Stream| if stream.obeyed == 0 { self.lease } else { self.lease / 2 };
+        if self.stream.as_ref().is_some_and(|stream| now > stream.heard + patience(stream)) {
             return Err("the leader does not answer".to_owned());
         }
         Ok(())
@@ -161,6 +167,9 @@ impl Session {
             }
             Err(error) => report.trouble = error.to_string(),
         }
+        if self.refused >= REFUSED_MAX {
+            "the kernel refuses to renew the lease: the agent's log says why".clone_into(&mut report.trouble);
+        }
         self.state.readings().trouble = Some(report.trouble.clone()).filter(|why| !why.is_empty());
         stream.leader.send(report)?;
         self.failpoints.reach("sent");
@@ -181,7 +190,9 @@ impl Session {
             None => order.number.is_multiple_of(REPAIR).then(|| before.clone()),
         };
         self.failpoints.reach("answered");
-        self.fence.obey(lease, addresses).map_err(|error| error.to_string())?;
+        let obeyed = self.fence.obey(lease, addresses);
+        self.refused = if obeyed.is_ok() { 0 } else { self.refused.saturating_add(1) };
+        obeyed.map_err(|error| error.to_string())?;
         if stream.obeyed == 0 {
             info!("a leader has accepted the session");
             self.state.readings().refusal = None;

@@ -65,8 +65,8 @@ impl Networks {
         behind > 0 && self.0[behind - 1].contains(&address)
     }
 
-    pub fn of(&self, family: Family) -> impl Iterator<Item = IpNet> {
-        self.0.iter().copied().filter(move |network| Family::of(network.addr()) == family)
+    pub fn all(&self) -> impl Iterator<Item = IpNet> {
+        self.0.iter().copied()
     }
 
     pub fn without(mut self, address: IpAddr) -> Networks {

@@ -8,9 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::durable::{read_value, write_value};
 use crate::error::Error;
+use crate::leader_clock::wall_clock;
 use crate::types::{ClusterId, Member, NodeId};
 
 const FILE: &str = "group";
+/// The low bits of an id are random. The others count milliseconds, and last until the year 2109.
+const RANDOM_BITS: u32 = 22;
 
 /// The group that a replica belongs to. This is on disk before the replica takes any part in the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,8 +26,9 @@ pub(crate) struct Group {
 impl Group {
     /// Draws an id for a group with these founders.
     pub(crate) fn new(founders: BTreeMap<NodeId, Member>) -> Group {
+        let random = rand::random::<u64>() >> (u64::BITS - RANDOM_BITS);
         // 0 means "none" in messages.
-        Group { cluster: ClusterId(rand::random::<u64>() | 1), founders }
+        Group { cluster: ClusterId((wall_clock() << RANDOM_BITS) | random | 1), founders }
     }
 
     /// Reads the group from a data directory; `None` if the replica never joined one.

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::durable::replace_file;
+use super::durable::{replace_file, sync_parent};
 use crate::error::Error;
 
 /// Why a replica must not start again. Its directory is kept.
@@ -11,8 +11,12 @@ use crate::error::Error;
 pub(crate) enum Marker {
     /// Its ledger differs from the group's.
     Diverged,
-    /// It was removed from its group, or a restored group has superseded that.
+    /// It was removed from its group.
     Removed,
+    /// A restored group has superseded its group.
+    Superseded,
+    /// A restore from a snapshot has begun here and has not ended.
+    Restoring,
 }
 
 impl Marker {
@@ -20,6 +24,8 @@ impl Marker {
         match self {
             Marker::Diverged => "diverged",
             Marker::Removed => "removed",
+            Marker::Superseded => "superseded",
+            Marker::Restoring => "restoring",
         }
     }
 
@@ -28,12 +34,12 @@ impl Marker {
         replace_file(&data_dir.join(self.file()), what.as_bytes())
     }
 
-    /// Removes the marker, if there is one.
+    /// Removes the marker, if there is one. It is gone from the disk when this returns.
     pub(crate) fn clear(self, data_dir: &Path) -> Result<(), Error> {
         let path = data_dir.join(self.file());
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io("remove", path)(error)),
-            _ => Ok(()),
+            _ => sync_parent(&path).map_err(Error::io("sync", data_dir)),
         }
     }
 
@@ -45,5 +51,13 @@ impl Marker {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(Error::io("read", path)(error)),
         }
+    }
+}
+
+/// Refuses a data directory that has only a part of what was to be restored.
+pub(crate) fn refuse_half_restored(data_dir: &Path) -> Result<(), Error> {
+    match Marker::Restoring.read(data_dir)? {
+        Some(_) => Err(Error::HalfRestored { path: data_dir.to_owned() }),
+        None => Ok(()),
     }
 }

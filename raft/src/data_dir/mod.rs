@@ -7,7 +7,7 @@
 //! | `group` | the file `group`: which group it belongs to |
 //! | `former` | the file `former`: the members of the groups from which it was restored |
 //! | `lock` | the file `lock`: keeps other processes out |
-//! | `marker` | the files `diverged` and `removed`: why this replica must not start again |
+//! | `marker` | the files `diverged`, `removed`, `superseded` and `restoring`: why this replica must not start |
 
 mod durable;
 mod former;
@@ -21,4 +21,4 @@ pub(crate) use former::Former;
 pub(crate) use group::Group;
 pub(crate) use identity::Identity;
 pub(crate) use lock::DirLock;
-pub(crate) use marker::Marker;
+pub(crate) use marker::{Marker, refuse_half_restored};

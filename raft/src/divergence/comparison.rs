@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::lifecycle::Lifecycle;
 use crate::members::Members;
 use crate::peer::{Peers, wire};
+use crate::telemetry::Telemetry;
 use crate::types::NodeId;
 
 /// How long a replica with another digest may go on, so that the rows that differ can be named.
@@ -33,6 +34,7 @@ pub(crate) struct Comparison {
     pub(crate) members: Members,
     pub(crate) peers: Peers,
     pub(crate) lifecycle: Lifecycle,
+    pub(crate) telemetry: Arc<Telemetry>,
     /// This replica's id and name.
     pub(crate) node: NodeId,
     pub(crate) name: String,
@@ -43,9 +45,14 @@ pub(crate) struct Comparison {
 
 impl Comparison {
     /// Compares the digests of all voters, and tells each one that differs from the majority. A voter that did not
-    /// answer has no digests.
+    /// answer has no digests. There are no voters if this replica does not lead.
     pub(crate) async fn compare(&self, voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) {
         self.rows.marks.expire();
+        if voters.is_empty() {
+            // Only a leader compares rows, so nothing else would ever clear these.
+            self.telemetry.metrics.rows_disputed.set(0);
+            self.telemetry.metrics.comparisons_failed.set(0);
+        }
         // A leader that differs stops only now, so that whoever asked for the comparison could be answered.
         if let Some(what) = self.difference(self.node) {
             return self.stop(what);
@@ -57,9 +64,13 @@ impl Comparison {
         let kinds = if own == digest { kinds } else { KindDigests::default() };
         if differing.iter().any(|node| !self.has_diverged(*node)) {
             self.compare_rows_within(NAMING).await;
+            if self.rows.leadership.term().is_none() {
+                // The next leader finds the difference, too, and can name the rows.
+                return;
+            }
         }
         for node in differing {
-            self.announce(node).await;
+            self.announce(node, "").await;
             let rows = self.lock().entry(node).or_default().clone();
             if node != self.node {
                 let (digest, kinds) = (wire::digest(digest), wire::kind_digests(&kinds));
@@ -77,15 +88,23 @@ impl Comparison {
     /// was stopped for that before is reported as it was then.
     pub(crate) async fn compare_rows(&self, deadline: Instant) -> Result<pb::CompareResponse, String> {
         let mut compared = self.rows.compare(deadline).await?;
+        let metrics = &self.telemetry.metrics;
+        if compared.has_majority {
+            metrics.rows_disputed.set(0);
+        }
+        if left_out(&compared).is_none() {
+            metrics.comparisons_failed.set(0);
+        }
         for member in &mut compared.members {
             if member.unknown.is_some() {
                 member.difference = self.difference(member.node);
             } else if let Some(rows) = member.difference.clone() {
                 tracing::error!(member = member.name, how = rows, "a replica's rows differ");
                 if !compared.has_majority {
+                    metrics.rows_disputed.set(1);
                     continue;
                 }
-                self.announce(member.node).await;
+                self.announce(member.node, &rows).await;
                 self.lock().insert(member.node, Some(rows.clone()));
                 if member.node != self.node {
                     let request = pb::DiffersRequest { index: compared.index, rows, ..pb::DiffersRequest::default() };
@@ -113,8 +132,10 @@ impl Comparison {
                 self.compare_rows_within(KEPT).await;
             }
             let store = store.clone();
+            let checked = tokio::task::spawn_blocking(move || store.check()).await;
+            self.telemetry.metrics.ledger_broken.set(i64::from(!matches!(checked, Ok(Ok(_)))));
             // This stops no replica, because a mistake in the rules would stop them all.
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.check()).await {
+            if let Ok(Err(error)) = checked {
                 tracing::error!(%error, "the ledger fails its check: run `holdfast check`");
             }
         }
@@ -127,7 +148,7 @@ impl Comparison {
 
     /// Tells the other members of one that is newly found to differ. That one stops and cannot report it, and it may be
     /// this leader.
-    async fn announce(&self, differing: NodeId) {
+    async fn announce(&self, differing: NodeId, rows: &str) {
         if self.has_diverged(differing) {
             return;
         }
@@ -136,17 +157,18 @@ impl Comparison {
             if ![self.node, differing].contains(&node)
                 && let Ok(mut client) = self.peers.messages(&member.address)
             {
-                let route = Some(self.peers.route(node));
-                let request = pb::DiffersRequest { route, other: Some(differing), ..pb::DiffersRequest::default() };
+                let (route, rows) = (Some(self.peers.route(node)), rows.to_owned());
+                let request =
+                    pb::DiffersRequest { route, rows, other: Some(differing), ..pb::DiffersRequest::default() };
                 told.push(async move { client.differs(request).await });
             }
         }
         drop(tokio::time::timeout(self.timeout, join_all(told)).await);
     }
 
-    /// Notes that the leader has found another member to differ.
-    pub(crate) fn note_diverged(&self, node: NodeId) {
-        self.lock().entry(node).or_default();
+    /// Notes that the leader has found another member to differ. `rows` says how, or is empty.
+    pub(crate) fn note_diverged(&self, node: NodeId, rows: String) {
+        self.lock().entry(node).or_insert((!rows.is_empty()).then_some(rows));
     }
 
     /// Compares this replica's ledger with the majority's digest at an entry, and stops if they differ. `kinds` are
@@ -173,7 +195,9 @@ impl Comparison {
     }
 
     async fn compare_rows_within(&self, time: Duration) {
-        if let Err(why) = self.compare_rows(Instant::now() + time).await {
+        let compared = self.compare_rows(Instant::now() + time).await;
+        if let Some(why) = compared.map_or_else(Some, |compared| left_out(&compared)) {
+            self.telemetry.metrics.comparisons_failed.inc();
             tracing::warn!(why, "the rows of the members could not be compared");
         }
     }
@@ -195,6 +219,12 @@ impl Comparison {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<String>>> {
         self.diverged.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Names a voter that was not compared, and says why.
+fn left_out(compared: &pb::CompareResponse) -> Option<String> {
+    let mut voters = compared.members.iter().filter(|member| member.voter);
+    voters.find_map(|member| Some(format!("{}: {}", member.name, member.unknown.as_ref()?)))
 }
 
 /// The newest entry at which more than half of the voters have the same digest, that digest, and the voters that have

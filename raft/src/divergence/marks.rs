@@ -14,7 +14,11 @@ type LazyRows = LazyLock<Rows, Box<dyn FnOnce() -> Rows + Send>>;
 
 /// The rows of this replica at the latest mark in the log.
 #[derive(Debug, Default)]
-pub(crate) struct Marks(Mutex<Option<Mark>>);
+pub(crate) struct Marks {
+    latest: Mutex<Option<Mark>>,
+    /// Held while rows are read, so that callers with short deadlines cannot pile up scans.
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
 
 #[derive(Debug)]
 struct Mark {
@@ -32,9 +36,14 @@ impl Marks {
 
     /// The rows at a mark that is applied.
     pub(super) async fn rows(&self, index: u64) -> Rows {
+        let turn = self.reading.clone().lock_owned().await;
         let rows = self.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
         let rows = rows.ok_or_else(|| format!("it has not kept its rows of entry {index}"))?;
-        let read = tokio::task::spawn_blocking(move || LazyRows::force(&rows).clone());
+        let read = tokio::task::spawn_blocking(move || {
+            // The scan goes on when its caller gives up.
+            let _turn = turn;
+            LazyRows::force(&rows).clone()
+        });
         read.await.map_err(|panicked| panicked.to_string())?
     }
 
@@ -44,6 +53,6 @@ impl Marks {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Mark>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

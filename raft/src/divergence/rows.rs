@@ -57,7 +57,7 @@ impl RowSurvey {
         });
         let reference = majority.or_else(|| digests.iter().position(Result::is_ok)).unwrap_or(0);
         let mut compared = Vec::new();
-        for ((node, member, _), digest) in members.iter().zip(&digests) {
+        for ((node, member, voter), digest) in members.iter().zip(&digests) {
             let mut difference = None;
             if digest.is_ok() && *digest != digests[reference] {
                 let (other, known, _) = &members[reference];
@@ -66,8 +66,8 @@ impl RowSurvey {
                 let rows = rows.map_or_else(|why| format!("its rows are not known: {why}"), |keys| describe(&keys));
                 difference = Some(format!("at entry {index} its ledger differs from that of {whose}; {rows}"));
             }
-            let unknown = digest.as_ref().err().cloned();
-            compared.push(pb::ComparedMember { node: *node, name: member.name.clone(), difference, unknown });
+            let (name, unknown) = (member.name.clone(), digest.as_ref().err().cloned());
+            compared.push(pb::ComparedMember { node: *node, name, difference, unknown, voter: *voter });
         }
         Ok(pb::CompareResponse { index, members: compared, has_majority: majority.is_some() })
     }

@@ -23,5 +23,5 @@ pub(crate) use changer::{Made, MemberChanger};
 pub(crate) use outside::ask_group;
 pub(crate) use removal::{Removal, refuse_removed};
 pub(crate) use router::ChangeRouter;
-pub(crate) use succession::Succession;
+pub(crate) use succession::{Succession, refuse_superseded};
 pub(crate) use transfer::LeadershipTransfer;

@@ -9,6 +9,7 @@ use holdfast_statemachine::store::StoreError;
 
 use crate::applied::Position;
 use crate::data_dir::sync_parent;
+use crate::disk::DataDisk;
 use crate::error::Error;
 use crate::types::{SnapshotFile, SnapshotMeta};
 
@@ -52,6 +53,14 @@ impl SnapshotDir {
     /// The newest snapshot.
     pub(crate) fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
         self.lock().clone()
+    }
+
+    /// Whether a snapshot one and a half times as long as the newest leaves half of the watermark free.
+    pub(crate) fn has_room(&self, disk: &DataDisk, watermark: u64) -> bool {
+        let newest = self.newest().and_then(|(_, file)| std::fs::metadata(&file.path).ok());
+        let size = newest.map_or(0, |file| file.len());
+        let wanted = size.saturating_add(size / 2).saturating_add(watermark / 2);
+        disk.free().is_some_and(|free| free >= wanted)
     }
 
     /// A name for a file that is about to be written.

@@ -63,20 +63,12 @@ impl SnapshotSchedule {
         // A replica that was sent the newest one would lack what was purged after it, and be sent it again.
         let is_too_old = newest_index < self.inputs.log.purged().map(|purged| purged.index);
         let is_missing = (is_missing || is_too_old) && self.asked_at.elapsed() >= RETRY_MISSING;
-        if (due || has_failed || is_missing) && self.has_room() {
+        if (due || has_failed || is_missing) && self.inputs.snapshots.has_room(&self.inputs.disk, self.disk_watermark) {
             self.asked = (Some(applied), bytes);
             self.asked_at = Instant::now();
             // This fails only after openraft has stopped, which `Leadership::watch` reports.
             drop(self.inputs.raft.trigger().snapshot().await);
         }
-    }
-
-    /// Whether a snapshot one and a half times as long as the newest leaves half of the watermark free.
-    fn has_room(&self) -> bool {
-        let newest = self.inputs.snapshots.newest().and_then(|(_, file)| std::fs::metadata(&file.path).ok());
-        let size = newest.map_or(0, |file| file.len());
-        let wanted = size.saturating_add(size / 2).saturating_add(self.disk_watermark / 2);
-        self.inputs.disk.free().is_some_and(|free| free >= wanted)
     }
 
     /// Purges the log that the snapshots replace. What stays:

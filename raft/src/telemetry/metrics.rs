@@ -56,6 +56,12 @@ pub struct Metrics {
     pub snapshot_install: Histogram,
     /// Snapshots that could not be taken.
     pub snapshots_failed: Counter,
+    /// 1 if the ledger failed its latest regular check.
+    pub ledger_broken: Gauge,
+    /// 1 if this replica leads, and has found rows that differ while no majority agrees.
+    pub rows_disputed: Gauge,
+    /// This leader's own comparisons of rows that failed or left out a voter, since the last one that was complete.
+    pub comparisons_failed: Gauge,
     /// From sending an append until its answer, by `member`.
     pub peer_round_trip: Family<Label, Histogram>,
     /// Egress addresses that came to a Node or left it, by `reason`.
@@ -88,6 +94,9 @@ impl Default for Metrics {
             snapshot_send: long(),
             snapshot_install: long(),
             snapshots_failed: Counter::default(),
+            ledger_broken: Gauge::default(),
+            rows_disputed: Gauge::default(),
+            comparisons_failed: Gauge::default(),
             peer_round_trip: Family::new_with_constructor(short),
             moves: Family::default(),
         };

@@ -64,7 +64,9 @@ const CALLS: &[(&str, Needs, &[&str])] = &[
     ),
     // Settings need `Admin`, which `LedgerService::propose` checks, because all commands come by this call.
     ("holdfast.v1.Ledger", Needs::Role(Role::Operator), &["Propose"]),
-    ("holdfast.v1.Cluster", Needs::Role(Role::Viewer), &["Status", "MemberList", "Check", "Compare"]),
+    ("holdfast.v1.Cluster", Needs::Role(Role::Viewer), &["Status", "MemberList", "Check"]),
+    // It writes to the log, and has every member read all its rows.
+    ("holdfast.v1.Cluster", Needs::Role(Role::Operator), &["Compare"]),
     (
         "holdfast.v1.Cluster",
         Needs::Role(Role::Admin),

@@ -32,8 +32,8 @@ pub struct Agent {
     pub may_hold: Option<BTreeSet<IpAddr>>,
     /// What it is to carry. This is always a part of `may_hold`.
     told: BTreeMap<IpAddr, v1::Assignment>,
-    /// Since when it holds more than that.
-    owes_since: Option<Instant>,
+    /// What it has reported besides that, and since when.
+    owed: BTreeMap<IpAddr, Instant>,
     /// From its last report.
     pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
     pub own_addresses: BTreeSet<IpAddr>,
@@ -75,7 +75,7 @@ impl Agent {
             own_addresses: may_hold.clone().unwrap_or_default(),
             may_hold,
             told: BTreeMap::new(),
-            owes_since: None,
+            owed: BTreeMap::new(),
             carried: BTreeMap::new(),
             trouble: String::new(),
             stream: None,
@@ -131,7 +131,7 @@ impl Agent {
         let Some(stream) = &mut self.stream else { return false };
         self.trouble = report.trouble;
         // A Node that does not give an address up gets no more leases, and so loses it all the same.
-        if report.lease == 0 || self.owes_since.is_some_and(|since| now > since + lease) {
+        if report.lease == 0 || self.owed.values().any(|since| now > *since + lease) {
             return false;
         }
         let carried: BTreeMap<IpAddr, _> =
@@ -141,9 +141,9 @@ impl Agent {
         if report.obeyed >= stream.assigned {
             may_hold.retain(|address| carried.contains_key(address) || self.told.contains_key(address));
         }
-        let owes = stream.number > 0 && may_hold.len() > self.told.len();
         let has_given_up = self.may_hold.as_ref().is_none_or(|before| before.len() > may_hold.len());
-        self.owes_since = owes.then(|| self.owes_since.filter(|_| !has_given_up).unwrap_or(now));
+        let owed = may_hold.iter().filter(|address| !self.told.contains_key(*address));
+        self.owed = owed.map(|address| (*address, self.owed.get(address).copied().unwrap_or(now))).collect();
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
         let may_stay = self.trouble.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
@@ -184,7 +184,14 @@ impl Agent {
             stream.has_new_assignments |= self.told != told;
             stream.hand_overs.extend(hand_overs);
         }
+        self.owed.retain(|address, _| !told.contains_key(address));
         self.told = told;
+    }
+
+    /// This much time does not count against it.
+    pub fn excuse(&mut self, time: Duration) {
+        self.lost_at += time;
+        self.owed.values_mut().for_each(|since| *since += time);
     }
 
     /// The next order, if there is anything to say. `has_more`: the caller has something to add to it.

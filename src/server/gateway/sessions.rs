@@ -93,7 +93,7 @@ impl Sessions {
 
     /// The leader did not run or did not lead for this long, so nobody's silence counts for that time.
     pub fn excuse(&mut self, time: Duration) {
-        self.agents.values_mut().filter(|agent| agent.is_leased()).for_each(|agent| agent.lost_at += time);
+        self.agents.values_mut().filter(|agent| agent.is_leased()).for_each(|agent| agent.excuse(time));
     }
 
     /// Ends the sessions whose leases have run out. Returns whether there were any.
@@ -145,6 +145,10 @@ impl Sessions {
 
     /// Tells each Node what it is to carry. Returns how it stands with each decided address.
     pub fn assign(&mut self, decided: &Decided) -> Vec<Standing> {
+        // An address that has been on no Node is probed for again.
+        for it in decided.addresses.iter().filter(|it| matches!(it.place, Place::Nowhere)) {
+            self.hand_overs.remove(&it.address);
+        }
         let unknown = self.agents.iter().find(|(_, agent)| agent.may_hold.is_none()).map(|(node, _)| node);
         let mut holders = HashMap::<IpAddr, Vec<&Name>>::new();
         for (node, agent) in &self.agents {

@@ -230,7 +230,7 @@ impl Term {
         let changes = self.node.store().changes(self.revision, CHANGES_MAX).unwrap_or_default();
         match changes.last().filter(|last| last.revision >= newest) {
             Some(last) if !changes.iter().any(|change| Decided::depends_on(&change.event)) => {
-                self.revision = last.revision
+                self.revision = last.revision;
             }
             _ => {
                 (self.decided, self.revision) =

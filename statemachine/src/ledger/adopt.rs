@@ -200,7 +200,8 @@ impl Ledger {
         }
         let mut outcome = Outcome::default();
         for (address, claimed_by) in used.iter().cloned() {
-            let grant = self.tables().grants().get(&address).filter(|grant| self.is_live(&grant.pool, address));
+            let grant = self.tables().grants().get(&address);
+            let grant = grant.filter(|grant| grant.holder == claimed_by || self.is_live(&grant.pool, address));
             if let Some(grant) = grant.cloned() {
                 self.take_away(address, &grant.holder);
                 let why = ConflictReason::Revoked { from: grant.holder };

@@ -65,7 +65,7 @@ async fn pods_get_their_addresses() {
         used.split(' ').all(|used| used == "0")
     })
     .await;
-    replicas.holdfast("check").expect(0);
+    until("all voters are back and pass the check", async || replicas.holdfast("check").code == 0).await;
 }
 
 /// The kubelet tries again after 10 to 15 s, and some cases take several tries.
@@ -343,7 +343,7 @@ async fn known_pods_come_back_while_the_group_is_away(replicas: &mut Replicas) {
         recorded == ["node1", "node2", "node3"] && NODES.into_iter().all(is_drained)
     })
     .await;
-    replicas.holdfast("check").expect(0);
+    until("all voters are back and pass the check", async || replicas.holdfast("check").code == 0).await;
 }
 
 async fn kills_of_agent_and_plugin_give_no_address_twice(replicas: &mut Replicas) {

@@ -100,9 +100,14 @@ async fn a_group_is_restored_from_a_directory() {
     let said = archive.restore(&root.path().join("older"), &[]).expect(0).err;
     assert!(said.contains("is damaged") && said.contains(&format!("ends with entry {last} ")), "{said}");
     fs::write(segment, "noise").expect("writes");
-    let said = archive.restore(&root.path().join("refused"), &[]).expect(1).err;
+    let mut group = Group::new(1, &[]);
+    let said = archive.restore(&group.replicas[0].data, &[]).expect(1).err;
     assert!(said.contains("--partial"), "{said}");
-    archive.restore(&root.path().join("partial"), &["--partial"]).expect(0);
+    // No replica starts with what a failed restore has left, and the restore may be repeated there.
+    group.start(0);
+    assert_eq!(group.ended(0).await.code(), Some(1));
+    assert!(group.log(0).contains("a restore did not finish"));
+    archive.restore(&group.replicas[0].data, &["--partial"]).expect(0);
     fs::create_dir(archive.directory.join("0123456789abcdef")).expect("creates");
     let said = archive.restore(&root.path().join("ambiguous"), &[]).expect(2).err;
     assert!(said.contains("--group"), "{said}");

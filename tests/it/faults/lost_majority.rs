@@ -123,4 +123,21 @@ async fn a_group_begins_with_a_snapshot_file() {
     add(&mut group, 1).await;
     assert_eq!(group.assert_equal_digests().await.len(), 2);
     println!("{:?}", load.check(&group).await);
+
+    // A replica with the data of another group is not added.
+    fs::remove_dir_all(&group.replicas[2].data).expect("removes");
+    recover(&group.replicas[2].data, &[&from[..], &["--name", "r2"]].concat()).expect(0);
+    group.start(2);
+    eventually("it listens", async || group.status(2).await.ok()).await;
+    let at = group.endpoints();
+    let refused = group.holdfast(&["member", "add", "r2", "--address", &at[2], "--endpoints", &at[0]]).await.expect(1);
+    assert!(refused.err.contains("empty its data directory first"), "{refused:#?}");
+
+    // The file knows no member of the group that was restored from it before.
+    group.kill(0);
+    fs::remove_dir_all(&data).expect("removes");
+    recover(&data, &from).expect(0);
+    group.start(0);
+    assert_eq!(group.ended(1).await.code(), Some(1));
+    assert!(group.log(1).contains("may be newer than what was restored"));
 }

@@ -192,9 +192,14 @@ fn certificates_and_the_archive_have_the_listed_metrics() {
         // A collector that is away keeps the replica neither from starting nor from stopping.
         format!("--otlp-endpoint={}", at[2]),
     ];
-    let mut group = Group::start_at(at[..1].to_vec(), &options.each_ref().map(String::as_str), &[]);
+    let export_soon = [("OTEL_BSP_SCHEDULE_DELAY", "100")];
+    let mut group = Group::start_at(at[..1].to_vec(), &options.each_ref().map(String::as_str), &export_soon);
     scrape_until(&at[1..2], |answer| mismatches(answer, &[Source::Tls, Source::Archive]));
+    let files = [("certificate-authority", "ca.crt"), ("client-certificate", "tls.crt"), ("client-key", "tls.key")];
+    let [authority, certificate, key] = files.map(|(flag, file)| format!("--{flag}={root}/admin/{file}"));
+    group.holdfast(&["pool", "list", &authority, &certificate, &key]).expect(0);
     let replica = group.replicas[0].as_mut().expect("runs");
+    replica.line(|line| line.contains("spans are dropped"));
     replica.terminate();
     assert_eq!(replica.end(), 0);
 }

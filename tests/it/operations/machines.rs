@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::fixtures::{PATIENCE, Ran, SLOW_ELECTIONS, binary, run};
+use crate::fixtures::{PATIENCE, Ran, SLOW_ELECTIONS, binary, http_get, run};
 
 const PAGE: &str = include_str!("../../../docs/operations.md");
 /// The directories that the page names.
@@ -27,6 +27,16 @@ fn blocks() -> Vec<(&'static str, &'static str)> {
         found.extend(scripts.map(|script| (heading, script)));
     }
     found
+}
+
+/// What stands for `10.0.0.` of the page.
+fn network() -> String {
+    format!("127.3.{}.", std::process::id() % 256)
+}
+
+/// The metrics of the replica at `10.0.0.HOST`, which has to run.
+pub fn metrics(host: u8) -> String {
+    http_get(&format!("{}{host}:7680", network()), "/metrics")
 }
 
 impl Machines {
@@ -68,8 +78,7 @@ impl Machines {
     /// A shell with the variables that the page exports. Loops of the page that never end are ended.
     fn shell(&self, script: &str) -> Command {
         let exports: Vec<&str> = PAGE.lines().filter(|line| line.starts_with("export ")).collect();
-        let network = format!("127.3.{}.", std::process::id() % 256);
-        let mut script = format!("{}\n{script}", exports.join("\n")).replace("10.0.0.", &network);
+        let mut script = format!("{}\n{script}", exports.join("\n")).replace("10.0.0.", &network());
         for directory in DIRECTORIES {
             script = script.replace(directory, self.path(directory).to_str().expect("text"));
         }

@@ -14,7 +14,7 @@ use crate::faults::disk::Disk;
 use crate::faults::group::eventually;
 use crate::faults::serial;
 use crate::fixtures::{Clock, run};
-use machines::Machines;
+use machines::{Machines, metrics};
 
 const MANIFESTS: &str = "\
 {apiVersion: v1, kind: Node, metadata: {name: flipped}}
@@ -44,20 +44,35 @@ async fn a_flipped_row_is_found(machines: &mut Machines) {
     store.apply(&Entry { index: 1, term: 1, proposed_at: 0, commands }, &position).expect("it is written");
     store.flush().expect("it is written");
     drop(store);
-    let leader = machines.run("holdfast leader show; systemctl start holdfast@c").expect(0).out;
-    let marker = machines.path("/var/lib/holdfast/c/diverged");
-    let checked = eventually("the replica is stopped", async || {
-        let was_stopped = marker.exists();
-        let checked = run(&mut machines.step("Integrity", 0));
-        was_stopped.then_some(checked)
-    })
-    .await;
-    // Only the leader that has found the row remembers it.
-    if machines.run("holdfast leader show").out == leader {
-        for said in [checked.expect(1).err, fs::read_to_string(marker).expect("it is there")] {
-            assert!(said.contains("first Node(\"flipped\")"), "{said}");
-        }
-    }
+    machines.run("systemctl start holdfast@c").expect(0);
+    let row = "first Node(\"flipped\")";
+    let said = marker(machines, "c/diverged").await;
+    assert!(said.contains(row), "{said}");
+    let checked = eventually("the check names the row", async || {
+        Some(run(&mut machines.step("Integrity", 0))).filter(|checked| checked.err.contains(row))
+    });
+    checked.await.expect(1);
+    assert!((1..=2).any(|host| metrics(host).contains("holdfast_member_diverged{member=\"c\"} 1")));
+}
+
+/// Waits for a file below the data directories, and reads it.
+async fn marker(machines: &Machines, file: &str) -> String {
+    let path = machines.path("/var/lib/holdfast").join(file);
+    eventually("the replica is stopped", async || fs::read_to_string(&path).ok()).await
+}
+
+/// Restores `c` where it should be replaced, which stops the other two.
+async fn a_mistaken_restore_is_undone(machines: &mut Machines) {
+    // It gets another archive, so that the group's stays the only one in the page's.
+    let mistake = "systemctl stop holdfast@c
+        rm -r /var/lib/holdfast/c
+        holdfast snapshot restore /mnt/backup/holdfast.snapshot --data-dir /var/lib/holdfast/c --name c
+        HOLDFAST_ARCHIVE=/mnt/backup systemctl start holdfast@c";
+    machines.run(mistake).expect(0);
+    marker(machines, "a/superseded").await;
+    marker(machines, "b/superseded").await;
+    machines.follow("Undo a restore");
+    insist(machines, "! holdfast check 2> said && grep 'c was not compared' said");
 }
 
 fn certificates_are_rotated(machines: &mut Machines) {
@@ -85,7 +100,9 @@ async fn every_procedure_works_as_it_is_written() {
     machines.follow("Backup");
     machines.follow("Upgrade");
 
+    insist(&machines, "holdfast grant later --pool vms");
     a_flipped_row_is_found(&mut machines).await;
+    a_mistaken_restore_is_undone(&mut machines).await;
     machines.follow("Replace a member");
     machines.follow("Integrity");
     certificates_are_rotated(&mut machines);
@@ -93,14 +110,16 @@ async fn every_procedure_works_as_it_is_written() {
     if let Some(disk) = &disk {
         disk.leave(240 << 20);
         fs::rename(disk.filler(), machines.path("/var/lib/holdfast/a/ledger.bad-0-damaged")).expect("renames");
-        insist(&machines, "! holdfast grant saved --pool vms");
+        insist(&machines, "holdfast grant saved --pool vms 2>&1 | grep 'too few replicas have room on disk'");
+        let is_full = |host| metrics(host).contains("holdfast_disks_full 1");
+        eventually("the leader reports it", async || (1..=3).any(is_full).then_some(())).await;
     }
     machines.follow("Disk full");
     insist(&machines, "holdfast grant archived --pool vms");
     let archived = grants(&machines);
-    assert_eq!(archived["items"].as_array().map(Vec::len), Some(2), "{archived}");
+    assert_eq!(archived["items"].as_array().map(Vec::len), Some(3), "{archived}");
     let index = archived["header"]["index"].as_u64().expect("an index");
-    until_archived(&machines.path("/mnt/archive"), ".log", index).await;
+    until_archived(&machines.path("/mnt/archive/holdfast"), ".log", index).await;
 
     machines.run("systemctl kill holdfast@a holdfast@b holdfast@c").expect(0);
     machines.follow("From the archive");

@@ -68,7 +68,9 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
     for path in calls() {
         let expected = match path.as_str() {
             path if path.starts_with("/holdfast.raft.v1.") => vec!["replicas"],
-            path if path.starts_with("/holdfast.v1.Agent/") => vec!["node", "admin"],
+            path if path.starts_with("/holdfast.v1.Agent/") || path == "/holdfast.v1.Gateway/Session" => {
+                vec!["node", "admin"]
+            }
             "/holdfast.v1.Cluster/MemberAdd"
             | "/holdfast.v1.Cluster/MemberPromote"
             | "/holdfast.v1.Cluster/MemberRemove"
@@ -82,7 +84,7 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
             | "/holdfast.v1.Ledger/Watch" => {
                 vec!["node", "viewer", "operator", "admin"]
             }
-            "/holdfast.v1.Ledger/Propose" => vec!["operator", "admin"],
+            "/holdfast.v1.Ledger/Propose" | "/holdfast.v1.Cluster/Compare" => vec!["operator", "admin"],
             _ => vec!["viewer", "operator", "admin"],
         };
         let mut allowed = Vec::new();
@@ -93,6 +95,8 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
         }
         assert_eq!(allowed, expected, "{path}");
     }
+    let checked = secured.holdfast("viewer", &["check"]).expect(0);
+    assert!(checked.out.contains("DIGEST") && checked.err.contains("needs the role operator"), "{checked:#?}");
     // A load balancer has no certificate.
     assert!(may(&channels["nobody"], "/grpc.health.v1.Health/Check").await);
     // A replica of another group may have a certificate of the same authority.

@@ -113,7 +113,7 @@ impl Table {
     /// A set of intervals for each family.
     pub fn networks(&mut self, name: &str, networks: &Networks) {
         let mut bounds = BTreeMap::new();
-        for network in Family::BOTH.into_iter().flat_map(|family| networks.of(family)) {
+        for network in networks.all() {
             // A network that begins where another ends continues that one.
             if bounds.remove(&network.network()).is_none() {
                 bounds.insert(network.network(), Value::None);

@@ -215,3 +215,18 @@ fn silence_does_not_count_while_the_leader_does_not_run() {
     assert!(!world.leader.expire(&world.decided, world.now + LEASE));
     assert!(world.leader.expire(&world.decided, world.now + with_margin(LEASE)));
 }
+
+#[test]
+fn a_node_that_does_not_give_an_address_up_loses_it_however_often_it_connects() {
+    let mut world = World::new();
+    world.place(0, 0);
+    world.run(0..2, 4);
+    world.place(0, 1);
+    for _ in 0..20 {
+        world.connect(0);
+        world.beat(0);
+        world.deliver(0);
+        world.run(1..2, 1);
+    }
+    assert_eq!(world.lead()[0], Standing::Carried("n1".into()));
+}

@@ -190,7 +190,8 @@ impl Model {
         }
         let mut notes = Vec::new();
         for (address, claimed_by) in used.iter().cloned() {
-            if let Some(row) = self.grants.get(&address).filter(|row| self.gives(&row.pool, address)).cloned() {
+            let held = self.grants.get(&address).cloned();
+            if let Some(row) = held.filter(|row| row.holder == claimed_by || self.gives(&row.pool, address)) {
                 match &row.holder {
                     Holder::Egress { name } => self.remove_egress(name),
                     _ => self.free(address),

@@ -386,6 +386,15 @@ fn what_is_in_use_is_taken_from_its_holder<M: Machine>() {
     let next = egress("next", vec![asked_of("x", "10.1.0.1")], &[], &[]);
     let adopted = held(&mut fixture, vec![alone("1", "10.0.0.11"), alone("1", "10.0.0.12"), next]);
     assert!(conflicts(&adopted).is_empty(), "{adopted:?}");
+    // A retired address is only taken if it is named with its holder.
+    fixture.pool(pool(ip_pool("q"), "10.2.0.1/24", &["10.2.0.10-10.2.0.19"]));
+    let (address, owner) = (ip("10.2.0.10"), Owner::Named { name: "retired".into(), uid: "".into() });
+    held(&mut fixture, vec![AdoptItem::Address { pool: ip_pool("q"), address, by: AdoptedBy::Owner(owner) }]);
+    fixture.pool(PutPool { uid: "another".into(), ..pool(ip_pool("q"), "10.2.0.1/24", &["10.2.0.20-10.2.0.29"]) });
+    let Some(Row::Grant(grant)) = fixture.row(&Key::Grant(address)) else { panic!("it is retired") };
+    let revoke_for = |user| Action::Adopt(Adopt::Revoke(vec![(address, user)]));
+    assert!(!fixture.act(revoke_for(used[0].1.clone())).changed);
+    assert_eq!(conflicts(&fixture.act(revoke_for(grant.holder))), ["Revoked"]);
     end(&mut fixture);
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.10", "1 10.0.0.13"]);
     assert_eq!(fixture.egress_addresses("next"), ["10.1.0.1"]);

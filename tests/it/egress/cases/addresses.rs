@@ -93,3 +93,35 @@ pub fn a_vlan_and_an_unknown_subnet_are_refused(lab: &mut Lab) {
     lab.agent(2).start(&["--egress-interface=eth0"], &[]);
     lab.objects.expect_assigned("remote", 2);
 }
+
+pub fn a_pool_does_not_take_a_static_address_from_its_node(lab: &mut Lab) {
+    let addresses = ["10.88.50.7", "fd88::50:7"].map(ip);
+    Node(1).change_addresses("add", addresses);
+    lab.objects.create_egress_with("static", &SELECTED, json!({"egressIP": addresses[V4]}));
+    lab.objects.create_pool("over", "10.88.50.7", "10.88.50.7", None);
+    lab.objects.confine(&["over"], Some("node2"));
+    lab.objects.expect_assigned("static", 1);
+    lab.objects.patch(Kind::Egress, "static", &json!({"spec": {"externalIPPool": "over"}}));
+    lab.objects.expect_unassigned("static", "02:88:00:00:00:01");
+}
+
+/// The second interface has no IPv6.
+pub fn a_refused_address_fails_alone_and_a_dead_link_withdraws_its_node(lab: &mut Lab) {
+    Node(2).shell("ip link add second up type veth peer name cable; ip link set cable up");
+    Node(2).shell("echo 1 > /proc/sys/net/ipv6/conf/second/disable_ipv6");
+    lab.agent(2).start(&["--egress-interface=second"], &[]);
+    lab.expect_sessions();
+    lab.main_egress_on(2);
+    lab.objects.create_pool("refused", "fd31::10", "fd31::19", None);
+    lab.objects.confine(&["refused"], Some("node2"));
+    lab.objects.create_egress_with("refused", &[Pod(1, 'b')], json!({"externalIPPool": "refused"}));
+    lab.objects.expect_unassigned("refused", "Permission denied");
+    lab.objects.expect_assigned("main", 2);
+
+    Node(2).shell("ip link set cable down");
+    lab.replicas.expect_session(2, "withdrawn");
+    lab.replicas.expect_realised(&MAIN, |carrier| carrier != 2);
+    expect_sources(&SELECTED, MAIN);
+    assert!(lab.replicas.holdfast("node get node2").contains("the interface second is down"));
+    Node(2).shell("ip link delete second");
+}

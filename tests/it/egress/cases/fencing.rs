@@ -116,7 +116,8 @@ impl Run<'_> {
             // A planned move does not probe, so the addresses come from nowhere.
             lab.objects.confine(&POOLS, Some("nobody"));
             lab.objects.expect_unassigned("main", "");
-            lab.expect_silence();
+            until("the former Node has no Egress address", || Host::Node(from).egress_addresses(), Vec::is_empty);
+            lab.agent(from).expect_renewals(2);
             lab.objects.confine(&POOLS, Some(&Host::Node(victim).to_string()));
             lab.agent(victim).expect_stopped();
             lab.objects.confine(&POOLS, None);

@@ -174,3 +174,20 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
     };
     until("the metrics are as listed", amiss, Vec::is_empty);
 }
+
+pub fn other_marks_tables_and_ports_replace_the_former_ones(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let options =
+        "--mark-mask=0x3c00 --route-table=900 --rule-priority=90 --hook-priority=-50 --tunnel-port=9000 --tunnel-vni=9";
+    for node in NODES {
+        lab.agent(node).terminate();
+        lab.agent(node).start(&options.split(' ').collect::<Vec<_>>(), &[]);
+    }
+    lab.expect_sessions();
+    expect_sources(&SELECTED, MAIN);
+    let shown = Node(1).shell("./show; ip -details link show holdfast0");
+    for new in ["90:\tfrom all fwmark 0x3c00/0x3c00 lookup 900", "priority -50", "dstport 9000", "vxlan id 9 "] {
+        assert!(shown.contains(new), "{new}: {shown}");
+    }
+    assert!(!shown.contains("lookup 7600") && !shown.contains("table 7600"), "{shown}");
+}

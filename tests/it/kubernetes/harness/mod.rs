@@ -234,7 +234,9 @@ impl Harness {
     /// Checks that every replica's ledger is whole, and that all are the same.
     pub async fn check(&self) {
         let checked = self.group.holdfast(&["check", "-o", "json"]);
-        if checked.code == 0 {
+        // Some tests end while a replica is down.
+        let are_only_down = checked.code == 1 && checked.err.lines().all(|line| line.contains(" was not compared: "));
+        if checked.code == 0 || are_only_down {
             return;
         }
         let mut histories = Vec::new();

@@ -1,0 +1,14 @@
+//! Objects without an informer.
+
+use serde_json::Value;
+
+use crate::key::Key;
+use crate::watch::{Live, Watchable};
+
+/// What an informer keeps of an object.
+pub fn keep<T: Watchable>(object: &Value) -> (Key, Live) {
+    let wire = serde_json::from_value(object.clone()).expect("is an object");
+    let (metadata, live) = T::keep(wire).expect("is an object");
+    let namespace = metadata.namespace.clone().unwrap_or_default();
+    (Key { kind: T::KIND, namespace, name: metadata.name }, live)
+}

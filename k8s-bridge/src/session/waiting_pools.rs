@@ -1,0 +1,110 @@
+//! Pools of a restored ledger that wait for ranges in which addresses are claimed.
+//!
+//! Such a claim shows that the range was in force in the former group. It has to be in force again before the adoption
+//! ends. Otherwise it would come into force later and empty, and its addresses would be given twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_statemachine::adopt::{AdoptItem, Mode};
+use holdfast_statemachine::command::{DeletePool, PutPool, RangeSpec};
+use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::{Action, Ledger, PoolId, Range, pool_spec};
+
+use super::claims::{addresses, has};
+
+/// The pools of a ledger, with the usable ranges that each wants.
+pub struct WaitingPools<'a> {
+    ledger: &'a Ledger,
+    wanted: BTreeMap<PoolId, Vec<Range>>,
+}
+
+impl<'a> WaitingPools<'a> {
+    /// The pools of a ledger that lives in this mode.
+    pub fn new(ledger: &'a Ledger, mode: Mode) -> WaitingPools<'a> {
+        let pools = ledger.tables().pools().iter();
+        let wanted = pools.filter_map(|(id, row)| Some((id.clone(), pool_spec::usable_in(mode, &row.wanted).ok()?)));
+        WaitingPools { ledger, wanted: wanted.collect() }
+    }
+
+    /// What lets the claimed ranges come into force: changes of pools, and the grants to revoke after them. `in_use`
+    /// are the addresses of all Pods, and `gone` the pools that no longer exist.
+    pub fn way(
+        &self,
+        items: &[AdoptItem],
+        mut in_use: BTreeSet<IpAddr>,
+        gone: &BTreeSet<PoolId>,
+    ) -> (Vec<Action>, Vec<(IpAddr, Holder)>) {
+        let tables = self.ledger.tables();
+        in_use.extend(items.iter().flat_map(addresses).map(|(_, address)| address));
+        let claimed: BTreeSet<PoolId> = self.awaited(items).into_iter().map(|(pool, _)| pool).collect();
+        let needed: Vec<Range> = claimed.difference(gone).flat_map(|pool| self.wanted(pool)).copied().collect();
+        let involved = self.with_those_in_the_way(claimed);
+        let mut actions = Vec::new();
+        for (pool, row) in tables.pools().iter().filter(|(pool, _)| involved.contains(*pool)) {
+            let leaving = row.ranges.iter().flat_map(|range| range.without_all(self.wanted(pool)));
+            let leaving: Vec<Range> = leaving.flat_map(|range| range.without_all(&needed)).collect();
+            if gone.contains(pool) {
+                actions.push(Action::DeletePool(DeletePool { pool: pool.clone(), uid: row.wanted.uid.clone() }));
+            } else if in_use.iter().any(|address| has(&leaving, *address)) {
+                // The pool was in the middle of a move, and had both ranges in force.
+                let ranges = self.wanted(pool).iter().chain(&leaving).copied().map(written).collect();
+                actions.push(Action::PutPool(PutPool { ranges, ..row.wanted.clone() }));
+            }
+        }
+        let mut outdated = Vec::new();
+        for (address, grant) in tables.grants().iter().filter(|(_, grant)| involved.contains(&grant.pool)) {
+            let is_leaving = gone.contains(&grant.pool) || !has(self.wanted(&grant.pool), *address);
+            // What is in use in a needed range is adopted again, by the pool that has the range then.
+            if is_leaving && (!in_use.contains(address) || has(&needed, *address)) {
+                outdated.push((*address, grant.holder.clone()));
+            }
+        }
+        (actions, outdated)
+    }
+
+    /// Why these claims cannot be adopted yet. An address that another pool gives, and goes on giving, is no reason.
+    pub fn obstacle(&self, items: &[AdoptItem]) -> Option<String> {
+        let pools = self.ledger.tables().pools();
+        let stays = |address| pools.iter().any(|(id, row)| has(&row.ranges, address) && has(self.wanted(id), address));
+        let (pool, address) = self.awaited(items).into_iter().find(|(_, address)| !stays(*address))?;
+        let waiting = self.ledger.pool_waiting(&pool)?;
+        Some(format!(
+            "{address} is in use and cannot be adopted while {pool} waits: {waiting}; change or delete the pool, or \
+             remove what it waits for"
+        ))
+    }
+
+    /// The claimed addresses that their pools want and do not give yet.
+    fn awaited(&self, items: &[AdoptItem]) -> Vec<(PoolId, IpAddr)> {
+        let pools = self.ledger.tables().pools();
+        let is_awaited = |(pool, address): &(PoolId, IpAddr)| {
+            has(self.wanted(pool), *address) && pools.get(pool).is_some_and(|row| !has(&row.ranges, *address))
+        };
+        items.iter().flat_map(addresses).filter(is_awaited).collect()
+    }
+
+    /// These pools, those that have ranges which they want, and so on: R3.4.
+    fn with_those_in_the_way(&self, mut pools: BTreeSet<PoolId>) -> BTreeSet<PoolId> {
+        let tables = self.ledger.tables();
+        let mut unvisited: Vec<PoolId> = pools.iter().cloned().collect();
+        while let Some(pool) = unvisited.pop() {
+            let is_wanted = |range: &Range| self.wanted(&pool).iter().any(|it| it.intersection(*range).is_some());
+            let in_force = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
+            for (other, ranges) in in_force.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges))) {
+                if ranges.iter().any(is_wanted) && pools.insert(other.clone()) {
+                    unvisited.push(other.clone());
+                }
+            }
+        }
+        pools
+    }
+
+    fn wanted(&self, pool: &PoolId) -> &[Range] {
+        self.wanted.get(pool).map_or(&[], Vec::as_slice)
+    }
+}
+
+fn written(range: Range) -> RangeSpec {
+    RangeSpec::StartEnd(range.first().to_string().into(), range.last().to_string().into())
+}
