@@ -157,6 +157,8 @@ impl<L: Ledger> Adoption<L> {
             }
         }
         self.revoke(&outdated).await?;
+        // Also where nothing was revoked, this lets the pools come into force: R16.38.
+        self.propose(Adopt::Revoke(Vec::new())).await?;
         let items = restored.unrecorded(self.claimed(services).await.0.concat());
         Ok(self.ledger.read(|it| WaitingPools::new(it, self.mode).obstacle(&items)))
     }

@@ -92,7 +92,14 @@ async fn a_learner_that_is_behind_is_not_promoted() {
     cluster.start(&name).await;
     let address = cluster.config(&name).address;
     node.add_learner(&name, &address, soon()).await.expect("the learner is added");
-    let refused = node.promote(&name, Instant::now() + Duration::from_secs(8)).await;
+    // Over this link the learner may not even answer in time, which is a refusal of its own.
+    let (mut refused, give_up) = (Ok(()), soon());
+    while Instant::now() < give_up {
+        refused = node.promote(&name, Instant::now() + Duration::from_secs(8)).await;
+        if !matches!(&refused, Err(MemberError::Refused { why }) if why.contains("does not answer")) {
+            break;
+        }
+    }
     let last = node.status().await.last_log.expect("there is a log");
     let why = format!("{name} has the log up to entry 0 of {last}");
     assert!(matches!(&refused, Err(MemberError::Refused { why: told }) if told.contains(&why)), "{refused:?}");

@@ -211,6 +211,8 @@ impl Ledger {
                 self.forget_cooling(address);
             }
         }
+        let pools: Vec<_> = self.judge_pools().0.into_iter().map(|(_, pool, ranges)| (pool, ranges)).collect();
+        self.bring_into_force(&pools);
         Ok(outcome)
     }
 

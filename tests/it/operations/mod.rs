@@ -46,12 +46,12 @@ async fn a_flipped_row_is_found(machines: &mut Machines) {
     drop(store);
     machines.run("systemctl start holdfast@c").expect(0);
     let row = "first Node(\"flipped\")";
-    let said = marker(machines, "c/diverged").await;
-    assert!(said.contains(row), "{said}");
     let checked = eventually("the check names the row", async || {
         Some(run(&mut machines.step("Integrity", 0))).filter(|checked| checked.err.contains(row))
     });
     checked.await.expect(1);
+    let said = marker(machines, "c/diverged").await;
+    assert!(said.contains(row), "{said}");
     assert!((1..=2).any(|host| metrics(host).contains("holdfast_member_diverged{member=\"c\"} 1")));
 }
 

@@ -209,6 +209,7 @@ impl Model {
             }
             self.cooling.retain(|cools, row| *cools != address || row.until.is_none());
         }
+        self.let_pools_go_on();
         Ok(Outcome { notes, ..Outcome::default() })
     }
 

@@ -91,6 +91,11 @@ impl Model {
             })
     }
 
+    /// R16.38
+    pub(super) fn let_pools_go_on(&mut self) -> bool {
+        self.waiters().into_iter().any(|(_, object, _)| matches!(object, ObjectId::Pool(id) if self.pool_goes_on(&id)))
+    }
+
     /// Whether anything could go on without a command. After an entry that did not spend its budget, nothing can.
     pub fn could_go_on(&self) -> bool {
         // The trial may make changes, which need a cause.
