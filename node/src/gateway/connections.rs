@@ -37,14 +37,16 @@ pub fn import(netlink: &Netlink, plan: &Plan, connections: impl Iterator<Item = 
         |it: &Connection| plan.pods.get(&it.client.ip()).filter(|pod| pod.fate == Fate::Translated(it.source.ip()));
     let mut handed: HashMap<_, _> = connections.filter(|it| pod(it).is_some()).map(|it| (key(&it), it)).collect();
     // The connections of this Node's own Pods are tracked here already, on their way into the tunnel.
-    if handed.values().any(|it| pod(it).is_some_and(|pod| pod.is_local)) {
-        for entry in Entry::list(netlink, |it| handed.contains_key(&key(it)))? {
-            handed.entry(key(&entry.connection)).and_modify(|it| it.asked = entry.connection.asked);
-            entry.remove(netlink)?;
-        }
+    let has_local = handed.values().any(|it| pod(it).is_some_and(|pod| pod.is_local));
+    let local = if has_local { Entry::list(netlink, |it| handed.contains_key(&key(it)))? } else { Vec::new() };
+    let mut result = Ok(());
+    for entry in local {
+        let Some(connection) = handed.remove(&key(&entry.connection)) else { continue };
+        entry.remove(netlink)?;
+        result = result.and(Connection { asked: entry.connection.asked, ..connection }.add(netlink));
     }
     // Another Node's word must not keep this one from carrying the address.
-    if let Some(error) = handed.values().filter_map(|it| it.add(netlink).err()).reduce(|first, _| first) {
+    if let Err(error) = handed.values().map(|it| it.add(netlink)).fold(result, Result::and) {
         warn!(%error, "not all connections are taken over");
     }
     Ok(())

@@ -212,6 +212,9 @@ impl Plane {
         }
         state.time("tables", || self.set_tables(&plan, ways.tunnel.as_ref().ok().copied()))?;
         reach("mapped");
+        if plan.held().any(|address| !plan.exits.contains_key(&address)) {
+            self.failpoints.reach("unmapped");
+        }
         let pooled = plan.leased().map(|address| (address, plan.exits[&address].link)).collect();
         for (address, error) in state.time("addresses", || self.set_addresses(&pooled))? {
             self.claims.entry(address).and_modify(|claim| claim.obstruct(error.to_string(), Instant::now()));

@@ -95,7 +95,10 @@ impl Plan<'_> {
 
         let remote = both(|rule| rule.within(Translated, "carried").within(Destination, "remote").goto("to-tunnel"));
         let local = both(|rule| rule.within(Translated, "carried").within(Destination, SELECTED).goto("clamp"));
-        table.chain("replies", None, [remote, local].concat());
+        // A reply to an address that has moved on would reach the Pod's Node beside the tunnel, and count there as the
+        // start of a connection to the Pod.
+        let former = both(|rule| rule.within(Translated, "fenced").outside(Initiator, "fenced").goto("stray"));
+        table.chain("replies", None, [remote, local, former].concat());
 
         let mut rules = vec![Rule::any().is(Field::Direction, REPLY).accept()];
         rules.extend(for_this_host.map(|rule| rule.goto("stray")));

@@ -96,6 +96,19 @@ pub fn all_survive_a_drain(lab: &mut Lab) {
     }
 }
 
+/// The agent is stopped after it has changed its tables, while conntrack still has the connection.
+pub fn a_former_egress_node_forwards_no_reply(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let mut connection = Route::to_partner(&[Pod(1, 'a')])[V4].connect();
+    lab.agent(2).stop_at("unmapped");
+    lab.objects.confine(&["four"], Some("nobody"));
+    lab.agent(2).expect_stopped();
+    connection.server.write_all(b"late").and(connection.client.set_nonblocking(true)).expect("it is open");
+    lab.witness.watch(10);
+    lab.agent(2).process().go_on();
+    assert_eq!(connection.client.read(&mut [0; 4]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+}
+
 pub fn those_in_which_the_pod_speaks_survive_a_power_cut(lab: &mut Lab) {
     lab.main_egress_on(2);
     let pods = [Pod(1, 'a'), Pod(3, 'a'), Pod(4, 'a')];

@@ -39,6 +39,7 @@ pub const ALL: &[Case] = named![
     addresses::a_pool_does_not_take_a_static_address_from_its_node,
     addresses::a_refused_address_fails_alone_and_a_dead_link_withdraws_its_node,
     connections::all_survive_a_drain,
+    connections::a_former_egress_node_forwards_no_reply,
     connections::those_in_which_the_pod_speaks_survive_a_power_cut,
     operation::an_upgrade_moves_nothing_and_loses_no_packet,
     operation::the_lease_of_a_restart_outlasts_its_leader,
