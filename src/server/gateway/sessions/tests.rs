@@ -230,3 +230,20 @@ fn a_node_that_does_not_give_an_address_up_loses_it_however_often_it_connects() 
     }
     assert_eq!(world.lead()[0], Standing::Carried("n1".into()));
 }
+
+#[test]
+fn no_lease_is_granted_before_the_ledger_has_it() {
+    let mut world = World::new();
+    world.connect(0);
+    for is_stopping in [false, true] {
+        world.machines[0].is_stopping = is_stopping;
+        world.beat(0);
+        world.deliver(0);
+        world.lead();
+        assert_eq!(world.machines[0].orders, []);
+        world.commit();
+        world.lead();
+        let order = world.machines[0].orders.pop_front().expect("it is answered now");
+        assert_eq!((order.lease != 0, order.farewell), (true, is_stopping));
+    }
+}
