@@ -114,7 +114,6 @@ template gives them the values. What kustomize makes of the same files is equal,
       {{- $_ := set $container "env" (append $container.env .env) }}
       {{- $_ := set $container.securityContext.capabilities "add" .add }}
       {{- $_ := set $pod "terminationGracePeriodSeconds" .terminationGracePeriodSeconds }}
-      {{- $_ := set $object.spec "updateStrategy" .updateStrategy }}
     {{- end }}
     {{- if not $values.agent.ipam }}{{ $_ := set $container "args" (list "agent") }}{{ end }}
     {{- $env := list }}

@@ -11,11 +11,3 @@
 - op: replace
   path: /spec/template/spec/terminationGracePeriodSeconds
   value: 10
-# A Node must never have two agents. The next Node's turn comes when the new agent has a lease.
-- op: add
-  path: /spec/updateStrategy
-  value:
-    type: RollingUpdate
-    rollingUpdate:
-      maxSurge: 0
-      maxUnavailable: 1
