@@ -39,6 +39,7 @@ impl Housekeeping {
             self.look_at_members(term).await;
             if self.leadership.term().is_some() {
                 self.changer.complete_change(Instant::now() + self.timings.election_max).await;
+                self.changer.update_own_address(Instant::now() + self.timings.election_max).await;
             }
             tokio::time::sleep(self.timings.housekeeping).await;
         }

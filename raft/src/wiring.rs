@@ -245,6 +245,7 @@ impl Wiring<'_> {
     fn changer(&self, group_commit: &Arc<GroupCommit>) -> MemberChanger {
         MemberChanger {
             node: self.replica.node(),
+            address: self.replica.config.address.clone(),
             raft: self.raft.clone(),
             members: self.members.clone(),
             inviter: self.replica.inviter(),

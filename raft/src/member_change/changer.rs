@@ -31,6 +31,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// done.
 pub(crate) struct MemberChanger {
     pub(crate) node: NodeId,
+    /// `host:port` where this replica says that the others reach it.
+    pub(crate) address: String,
     pub(crate) raft: Raft,
     pub(crate) members: Members,
     pub(crate) inviter: Inviter,
@@ -327,6 +329,20 @@ impl MemberChanger {
             }
         };
         tokio::time::timeout_at(deadline.into(), made).await.unwrap_or_else(|_| late("the change is not committed yet"))
+    }
+
+    /// Tells the group where its leader is, if that was started at another address and elected before an operator told
+    /// it. The others could forward nothing to this replica, not even the operator's request.
+    pub(crate) async fn update_own_address(&self, deadline: Instant) {
+        let Some(known) = self.members.get(self.node).filter(|known| known.address != self.address) else { return };
+        // The group may know it by another name of the same place.
+        if self.inviter.identify(&known.address).await.is_ok_and(|there| there.node == self.node) {
+            return;
+        }
+        match self.update(&known.name, &self.address, deadline).await {
+            Ok(()) => tracing::info!(former = known.address, "the group knows this replica's address now"),
+            Err(error) => tracing::debug!(%error, "the group still knows a former address of this replica"),
+        }
     }
 
     /// Completes a change of voters that was left half done. Such a change has two steps, and between them its leader

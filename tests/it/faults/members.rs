@@ -145,6 +145,34 @@ async fn a_change_that_would_stop_the_group_is_refused() {
     voters(&group, [last]).await;
 }
 
+/// Nobody sends a removed replica its removal, so it has to ask. One of the two is a founder, and one was added.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_removed_while_it_is_down_ends_when_it_starts() {
+    let _alone = serial().await;
+    let mut group = Group::founded(3, 4, &QUICK).await;
+    let client = Client::new(&group.endpoints()[..3]).expect("endpoints").with_timeout(Duration::from_secs(20));
+    let address = group.replicas[3].address.clone();
+    let founder = (group.leader().await + 1) % 3;
+    group.quiescent().await;
+    group.kill(founder);
+    group.start(3);
+    for step in [Step::Add, Step::Promote] {
+        eventually("the fourth is a voter", async || step.ask(&client, &address).await.ok()).await;
+    }
+    group.quiescent().await;
+    for number in [founder, 3] {
+        group.kill(number);
+        let remove = MemberRemoveRequest { name: format!("r{number}") };
+        eventually("it is removed", async || match client.member_remove(remove.clone()).await {
+            Ok(_) => Some(()),
+            Err(error) => Step::Remove.was_made(&error).then_some(()),
+        })
+        .await;
+        group.start(number);
+        assert_removed(&mut group, number).await;
+    }
+}
+
 /// A replica restarts elsewhere, and the others learn where.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_keeps_its_data_at_another_address() {
@@ -174,6 +202,25 @@ async fn a_member_keeps_its_data_at_another_address() {
     let all = group.assert_equal_digests().await;
     assert_eq!(all.len(), 3);
     assert!(all.iter().any(|status| status.name == name && status.id == former));
+}
+
+/// Only the replica that has moved reaches a quorum. The other one could forward nothing to it, not even the change of
+/// its address.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_elected_at_another_address_tells_the_group() {
+    let _alone = serial().await;
+    let mut group = Group::founded(3, 4, &QUICK).await;
+    group.client().propose_repeatedly(propose([put_pool("pods", "10.0.0.0/24")])).await.expect("a group");
+    group.quiescent().await;
+    let leader = group.leader().await;
+    let (moved, other, address) = ((leader + 1) % 3, (leader + 2) % 3, group.replicas[3].address.clone());
+    group.kill(leader);
+    group.kill(moved);
+    group.replicas[moved].address.clone_from(&address);
+    group.replicas[moved].listen = address;
+    group.start(moved);
+    let client = group.client_of(other).with_timeout(Duration::from_mins(1));
+    client.propose_repeatedly(propose([grant("a", "pods", None)])).await.expect("it finds its leader");
 }
 
 /// A change of the fourth replica.
@@ -243,7 +290,7 @@ async fn a_crash_in_the_middle_of_a_change_is_harmless() {
             eventually("it listens", async || group.status(3).await.ok()).await;
             let (leader, address) = (group.leader().await, group.replicas[3].address.clone());
             // The fourth may lead after it was promoted.
-            let asked = group.client_of(usize::from(leader == 0));
+            let asked = group.client_of(usize::from(leader == 0)).with_timeout(Duration::from_secs(4));
             let change = tokio::spawn({
                 let address = address.clone();
                 async move { step.ask(&asked, &address).await }
