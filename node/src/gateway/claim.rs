@@ -86,6 +86,21 @@ impl Claim {
 }
 
 #[test]
+fn an_address_is_announced_three_times_and_again_when_another_host_claims_it() {
+    let start = Instant::now();
+    let mut claim = Claim { interface: Some("eth0".to_owned()), ..Claim::new(1, Claim::CARRIED, start) };
+    let mut sent = Vec::new();
+    for millis in 0..=5_000 {
+        let now = start + Duration::from_millis(millis);
+        if millis == 3_000 {
+            claim.hear([2, 0, 0, 0, 0, 0xab], now);
+        }
+        sent.extend(claim.advance(now).map(|_| millis));
+    }
+    assert_eq!(sent, [0, 200, 400, 3_000]);
+}
+
+#[test]
 fn an_address_is_clear_after_three_probes_that_nobody_answers() {
     let start = Instant::now();
     let mut claim = Claim { interface: Some("eth0".to_owned()), ..Claim::new(1, Claim::PROBING, start) };

@@ -8,9 +8,10 @@ use holdfast_api::v1;
 use tracing::warn;
 
 use super::orders::tracked;
-use super::plan::{Fate, Plan};
+use super::plan::{Fate, Plan, Pod};
 use crate::kernel::conntrack::{Connection, Entry};
 use crate::kernel::netlink::Netlink;
+use crate::kernel::tickle;
 
 /// The most connections that are handed over at once. They are part of a heartbeat, which must stay below 4 MiB.
 const HANDED_MAX: usize = 30_000;
@@ -55,50 +56,79 @@ pub fn import(netlink: &Netlink, plan: &Plan, connections: impl Iterator<Item = 
 /// The selected Pods for which conntrack was last put right.
 pub struct Swept(BTreeMap<IpAddr, Mapping>);
 
-#[derive(PartialEq, Eq)]
 struct Mapping {
     /// It is `None` for a Pod that only a predecessor's tables show.
     uid: Option<String>,
-    fate: Fate,
+    /// The source that its connections need on this Node.
+    source: IpAddr,
+    /// For a Pod of this Node, the Node that really carries its Egress address.
+    way: Option<String>,
+}
+
+impl Mapping {
+    /// There is none for a Pod that is left alone, or that runs elsewhere and does not leave from here.
+    fn of(address: IpAddr, pod: &Pod) -> Option<Mapping> {
+        let source = match pod.fate {
+            Fate::Translated(source) => source,
+            Fate::Tunnelled | Fate::Dropped if pod.is_local => address,
+            _ => return None,
+        };
+        let is_open = pod.route.realised || source != address;
+        let way = (pod.is_local && is_open).then(|| pod.route.egress_node.clone());
+        Some(Mapping { uid: Some(pod.route.pod_uid.clone()), source, way })
+    }
+
+    /// Whether the connections of an earlier mapping need nothing. Listing them takes milliseconds, which count in a move.
+    fn continues(&self, before: &Mapping) -> bool {
+        (&self.uid, self.source) == (&before.uid, before.source) && (self.way.is_none() || self.way == before.way)
+    }
 }
 
 impl Swept {
     pub fn inherited(selected: impl Iterator<Item = IpAddr>) -> Swept {
-        Swept(selected.map(|pod| (pod, Mapping { uid: None, fate: Fate::Dropped })).collect())
+        Swept(selected.map(|pod| (pod, Mapping { uid: None, source: pod, way: None })).collect())
     }
 
     /// Removes the connections whose mapping has ended, and gives the others the source that they need here.
+    ///
+    /// A Pod of this Node whose way out has moved is tickled. The server has missed the Pod's last acknowledgements, and
+    /// would wait for its timer. After a failure, the next Egress Node also learns of a connection only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
-        let selected = plan.pods.iter().filter(|(_, pod)| pod.route.selected);
-        let now: BTreeMap<_, _> = selected
-            .map(|(address, pod)| (*address, Mapping { uid: Some(pod.route.pod_uid.clone()), fate: pod.fate }))
-            .collect();
-        let before = &self.0;
-        if *before == now {
-            return Ok(());
-        }
+        let mapped = plan.pods.iter().filter_map(|(address, pod)| Some((*address, Mapping::of(*address, pod)?)));
+        let (before, now): (_, BTreeMap<_, _>) = (&self.0, mapped.collect());
+        let is_same = |pod: &IpAddr| now.get(pod).zip(before.get(pod)).is_some_and(|(now, then)| now.continues(then));
+        let changed: BTreeSet<IpAddr> = before.keys().chain(now.keys()).copied().filter(|pod| !is_same(pod)).collect();
         let is_own = |address| plan.network.theirs().any(|it| it.network.addr() == address);
         let has_changed = |it: &Connection| {
             let (pod, server) = (it.client.ip(), it.server.ip());
-            before.get(&pod) != now.get(&pod) && !plan.internal.contains(server) && !is_own(server)
+            let stays_on_lan = || it.asked == it.server && plan.near.contains(server) && plan.is_bridged(pod);
+            changed.contains(&pod) && !plan.internal.contains(server) && !is_own(server) && !stays_on_lan()
         };
-        for entry in Entry::list(netlink, has_changed)? {
+        let entries = if changed.is_empty() { Vec::new() } else { Entry::list(netlink, has_changed)? };
+        let mut stalled = Vec::new();
+        for entry in entries {
             let (pod, source) = (entry.connection.client.ip(), entry.connection.source.ip());
             let former = before.get(&pod).and_then(|it| it.uid.as_ref());
-            let same =
-                plan.pods.get(&pod).filter(|it| it.route.selected && former.is_none_or(|uid| *uid == it.route.pod_uid));
-            let needed = same.map(|it| if let Fate::Translated(source) = it.fate { source } else { pod });
-            if needed == Some(source) {
+            let same = now.get(&pod).filter(|it| former.is_none() || former == it.uid.as_ref());
+            if former.is_some() && same.is_some_and(|it| it.way.is_some()) && entry.connection.is_established() {
+                stalled.push(entry.connection);
+            }
+            if same.is_some_and(|it| it.source == source) {
                 continue;
             }
             entry.remove(netlink)?;
             // The address has moved to the Pod's Node or away from it, and the other end sees no change.
-            let has_moved =
-                same.is_some_and(|it| it.is_local && (source == pod || it.route.source.parse() == Ok(source)));
-            if let Some(needed) = needed.filter(|_| has_moved && entry.connection.can_be_added()) {
-                Connection { source: SocketAddr::new(needed, entry.connection.client.port()), ..entry.connection }
-                    .add(netlink)?;
+            let has_moved = |it: &Pod| it.is_local && (source == pod || it.route.source.parse() == Ok(source));
+            if let Some(needed) = same.filter(|_| has_moved(&plan.pods[&pod]) && entry.connection.can_be_added()) {
+                Connection {
+                    source: SocketAddr::new(needed.source, entry.connection.client.port()),
+                    ..entry.connection
+                }
+                .add(netlink)?;
             }
+        }
+        if let Err(error) = tickle::clients(&stalled) {
+            warn!(%error, "some connections go on only when their Pod speaks");
         }
         self.0 = now;
         Ok(())

@@ -10,7 +10,7 @@ use super::options::GatewayOptions;
 use super::orders::Orders;
 use super::ways::{Exit, uplinks};
 use crate::kernel::ip::Networks;
-use crate::kernel::network::Network;
+use crate::kernel::network::{Link, Network};
 
 /// Link-local, multicast and broadcast destinations.
 const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "ff00::/8"];
@@ -40,6 +40,8 @@ pub struct Plan<'a> {
     pub pods: BTreeMap<IpAddr, Pod<'a>>,
     /// The destinations to which traffic is left alone.
     pub internal: Networks,
+    /// The same, and the LANs that bridged Pods reach directly.
+    pub near: Networks,
     pub uplinks: Vec<String>,
 }
 
@@ -63,12 +65,26 @@ impl<'a> Plan<'a> {
         let pods = orders.routes.iter().map(|(address, route)| (*address, pod(route))).collect();
         let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
         let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
-        let internal = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
+        let internal: Networks = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
         let shown = network.theirs().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
         let uplinks = uplinks(network, shown.chain(exits.values().map(|exit| exit.link)));
+        let is_bridge = |link| uplinks.contains(link) && network.links[link].kind == "bridge";
+        let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && is_bridge(&it.link));
+        let near = lans.map(|route| route.destination).chain(internal.all()).collect();
         let uplinks = uplinks.iter().map(|link| network.links[link].name.clone()).collect();
-        Plan { options, orders, network, exits, pods, internal, uplinks }
+        Plan { options, orders, network, exits, pods, internal, near, uplinks }
+    }
+
+    /// The link of this index, if it is an uplink and a bridge.
+    pub fn bridge_at(&self, index: u32) -> Option<&'a Link> {
+        self.network.links.get(&index).filter(|it| it.kind == "bridge" && self.uplinks.contains(&it.name))
+    }
+
+    /// Whether this is a Pod of this Node that the Node only bridges to its LAN.
+    pub fn is_bridged(&self, pod: IpAddr) -> bool {
+        self.pods.get(&pod).is_some_and(|it| it.is_local)
+            && self.network.route_to(pod).is_some_and(|route| self.bridge_at(route.link).is_some())
     }
 
     /// The addresses of pools that traffic leaves from.

@@ -226,6 +226,10 @@ impl Plane {
         send_frames(&self.lan, &mut self.claims, Instant::now(), Claim::is_carried);
         reach("announced");
         if !taken.is_empty() {
+            // The Nodes of the Pods wait for this to tickle them, so it does not wait for the sweep.
+            let report = self.standing();
+            drop(self.reports.send(report.clone()));
+            self.reported = Some(report);
             info!(addresses = ?taken, "carried");
         }
         state.time("conntrack", || self.swept.sweep(&self.netfilter, &plan))?;
@@ -323,6 +327,15 @@ impl Plane {
     }
 
     fn report(&mut self, hand_overs: Vec<v1::HandOver>) {
+        let report = self.standing();
+        if self.reported.as_ref() != Some(&report) || !hand_overs.is_empty() {
+            // The session is gone only when the agent ends.
+            drop(self.reports.send(v1::NodeReport { hand_overs, ..report.clone() }));
+            self.reported = Some(report);
+        }
+    }
+
+    fn standing(&self) -> v1::NodeReport {
         let readings = self.state.readings();
         let carried = self.claims.iter().map(|(address, claim)| {
             let nft::Count { packets, bytes } = readings.sent.get(address).map(|(_, count)| *count).unwrap_or_default();
@@ -334,16 +347,11 @@ impl Plane {
             .network
             .theirs()
             .filter(|it| self.network.links.get(&it.link).is_some_and(|link| link.kind != "dummy"));
-        let report = v1::NodeReport {
+        v1::NodeReport {
             carried: carried.collect(),
             own_addresses: own.map(|it| it.network.addr().to_string()).take(OWN_MAX).collect(),
             trouble: self.trouble.clone(),
             ..v1::NodeReport::default()
-        };
-        if self.reported.as_ref() != Some(&report) || !hand_overs.is_empty() {
-            // The session is gone only when the agent ends.
-            drop(self.reports.send(v1::NodeReport { hand_overs, ..report.clone() }));
-            self.reported = Some(report);
         }
     }
 }

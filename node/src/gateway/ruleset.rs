@@ -86,7 +86,17 @@ impl Plan<'_> {
         rules.extend(for_this_host.clone().map(Rule::accept));
         rules.extend(both(|rule| rule.vmap(Source, "pods")));
         if self.options.drops_unknown_pods {
-            rules.extend(self.uplinks.iter().map(|uplink| Rule::any().iifname(uplink).accept()));
+            table.networks("near", &self.near);
+            let bridges: Vec<_> = self.network.links.keys().filter_map(|link| self.bridge_at(*link)).collect();
+            for uplink in &self.uplinks {
+                if bridges.iter().any(|bridge| bridge.name == *uplink) {
+                    // The packets of this Node's own Pods come in by such an uplink, too.
+                    rules.extend(both(|rule| rule.iifname(uplink).within(Destination, "near").accept()));
+                    rules.extend(both(|rule| rule.iifname(uplink).within(Source, "nodes").accept()));
+                } else {
+                    rules.push(Rule::any().iifname(uplink).accept());
+                }
+            }
             rules.extend(both(|rule| rule.within(Source, "internal").goto("unknown")));
         }
         table.chain("steer", Some(Hook::Filter(PreRouting, self.options.hook_priority)), rules);
@@ -164,6 +174,10 @@ impl Plan<'_> {
             .map(|family| icmp(family, family.pick(5, 137)).within(Field::Transport(24, family.width()), SELECTED));
         let redirects = [to_pod, about_pod].concat().into_iter().map(Rule::discard);
         table.chain("redirects", Some(Hook::Filter(LocalOut, 0)), redirects);
+
+        // Conntrack would take a tickle for a new connection, and NAT would give it another port.
+        let tickles = both(|rule| rule.l4proto(TCP).is(Field::Transport(4, 8), [0; 8]).within(Destination, SELECTED));
+        table.chain("tickles", Some(Hook::Filter(LocalOut, -300)), tickles.map(Rule::notrack));
     }
 
     /// To which Node each frame in the tunnel goes.
@@ -186,16 +200,13 @@ impl Plan<'_> {
     /// Hands the packets of selected Pods to the Node's routing, where the Node only bridges them to its LAN.
     pub fn bridge(&self) -> Option<Table> {
         let network = self.network;
-        let bridge =
-            |link| network.links.get(&link).filter(|it| it.kind == "bridge" && self.uplinks.contains(&it.name));
-        network.links.keys().find_map(|link| bridge(*link))?;
+        network.links.keys().find_map(|link| self.bridge_at(*link))?;
         let mut table = Table::new(BRIDGE);
-        let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && bridge(it.link).is_some());
-        table.networks("near", &lans.map(|route| route.destination).chain(self.internal.all()).collect());
+        table.networks("near", &self.near);
         let bridged = |only_on_link: bool| {
             self.local_pods().filter(|(_, pod)| pod.route.selected).filter_map(move |(address, _)| {
                 let route = network.route_to(address).filter(|route| !only_on_link || route.gateway.is_none())?;
-                Some((address, Value::Data(bridge(route.link)?.mac?.into())))
+                Some((address, Value::Data(self.bridge_at(route.link)?.mac?.into())))
             })
         };
         table.map("outward", SetKind::ToMac, bridged(false));

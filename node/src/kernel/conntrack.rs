@@ -30,6 +30,7 @@ const CTA_PROTO_DST_PORT: u16 = 3;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 const CTA_PROTOINFO_TCP_FLAGS: [u16; 2] = [4, 5];
+const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
 const IP_CT_TCP_FLAG_BE_LIBERAL: u8 = 8;
 const IPCTNL_MSG_CT_GET_STATS_CPU: u8 = 4;
 const CTA_STATS_INSERT_FAILED: u16 = 9;
@@ -78,6 +79,11 @@ impl Entry {
 }
 
 impl Connection {
+    /// Whether it is of TCP, and neither end has begun to close it.
+    pub fn is_established(&self) -> bool {
+        (self.protocol, self.tcp_state) == (TCP, TCP_CONNTRACK_ESTABLISHED)
+    }
+
     /// Whether [`add`](Connection::add) takes it.
     pub fn can_be_added(&self) -> bool {
         matches!(self.protocol, TCP | UDP)

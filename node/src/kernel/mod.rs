@@ -6,6 +6,7 @@
 //! | `netlink` | the socket |
 //! | `nft` | nftables |
 //! | `conntrack` | the tracked connections |
+//! | `tickle` | a segment that makes a TCP client speak |
 //! | `network` | links, addresses and routes, as they are |
 //! | `routing` | the agent's own addresses, routes and rules |
 //! | `tunnel` | the VXLAN link |
@@ -18,4 +19,5 @@ pub mod netlink;
 pub mod network;
 pub mod nft;
 pub mod routing;
+pub mod tickle;
 pub mod tunnel;

@@ -7,8 +7,17 @@ use holdfast_api::v1;
 use holdfast_bridge::gateway::PodAddress;
 use holdfast_statemachine::Name;
 
-/// The usable addresses of each Egress in their order, with their Nodes.
-pub type Sources = HashMap<Name, Vec<(IpAddr, Name)>>;
+/// The usable addresses of each Egress in their order.
+pub type Sources = HashMap<Name, Vec<Way>>;
+
+/// An Egress address, and the Node by which its traffic leaves.
+#[derive(PartialEq, Eq)]
+pub struct Way {
+    pub address: IpAddr,
+    pub node: Name,
+    /// Whether that Node carries it already.
+    pub realised: bool,
+}
 
 #[derive(Default)]
 pub struct Routes {
@@ -85,10 +94,11 @@ impl Routes {
 
     fn route(&self, address: IpAddr) -> Option<v1::PodRoute> {
         let pod = self.pods.get(&address)?;
-        let way = source(&self.sources, address, pod).map(|(source, node)| (source.to_string(), node.to_string()));
-        let (source, egress_node) = way.unwrap_or_default();
+        let way = source(&self.sources, address, pod);
+        let way = way.map(|it| (it.address.to_string(), it.node.to_string(), it.realised));
+        let (source, egress_node, realised) = way.unwrap_or_default();
         let (pod_uid, node, selected) = (pod.uid.to_string(), pod.node.to_string(), pod.egress.is_some());
-        Some(v1::PodRoute { address: address.to_string(), pod_uid, node, selected, source, egress_node })
+        Some(v1::PodRoute { address: address.to_string(), pod_uid, node, selected, source, egress_node, realised })
     }
 
     /// Enters a Pod in the indexes or takes it out, and notes that for the Nodes that it concerns.
@@ -97,7 +107,7 @@ impl Routes {
         if let Some(egress) = &pod.egress {
             self.of_egress.set(egress, address, is_in);
         }
-        for node in source(&self.sources, address, pod).map(|(_, node)| node).into_iter().chain([&pod.node]) {
+        for node in source(&self.sources, address, pod).map(|it| &it.node).into_iter().chain([&pod.node]) {
             self.of_node.set(node, address, is_in);
             if let Some(unsent) = self.unsent.get_mut(node) {
                 unsent.insert(address);
@@ -106,8 +116,8 @@ impl Routes {
     }
 }
 
-fn source<'a>(sources: &'a Sources, address: IpAddr, pod: &PodAddress) -> Option<&'a (IpAddr, Name)> {
-    sources.get(pod.egress.as_ref()?)?.iter().find(|(source, _)| source.is_ipv4() == address.is_ipv4())
+fn source<'a>(sources: &'a Sources, address: IpAddr, pod: &PodAddress) -> Option<&'a Way> {
+    sources.get(pod.egress.as_ref()?)?.iter().find(|it| it.address.is_ipv4() == address.is_ipv4())
 }
 
 #[test]
@@ -118,7 +128,8 @@ fn a_move_is_sent_to_the_node_of_the_pod_and_to_both_egress_nodes_alone() {
         Some(PodAddress { node: "a".into(), uid: "u".into(), egress: Some("e".into()) }),
     );
     let mut place = |node: &str| {
-        routes.set_sources([("e".into(), vec![([192, 0, 2, 1].into(), node.into())])].into());
+        let source = Way { address: [192, 0, 2, 1].into(), node: node.into(), realised: true };
+        routes.set_sources([("e".into(), vec![source])].into());
         ["a", "b", "c", "d"].map(|node| {
             let mut order = v1::NodeOrder::default();
             routes.send(&node.into(), &mut order);

@@ -18,8 +18,8 @@ use tracing::warn;
 
 use super::agent::millis;
 use super::decided::{Decided, Place};
-use super::routes::{Routes, Sources};
-use super::sessions::Sessions;
+use super::routes::{Routes, Sources, Way};
+use super::sessions::{Sessions, Standing};
 use super::shown::{Gateway, Shown};
 use crate::server::status::refused;
 
@@ -278,10 +278,9 @@ impl Term {
         if self.sessions.are_known() {
             let mut sources = Sources::new();
             for (it, standing) in self.decided.addresses.iter().zip(&standings) {
-                sources
-                    .entry(it.egress.clone())
-                    .or_default()
-                    .extend(standing.node().map(|node| (it.address, node.clone())));
+                let realised = matches!(standing, Standing::Carried(_));
+                let source = standing.node().map(|node| Way { address: it.address, node: node.clone(), realised });
+                sources.entry(it.egress.clone()).or_default().extend(source);
             }
             self.routes.set_sources(sources);
             self.shown.update(&self.gateway, self.number, &self.sessions, &self.decided, standings);

@@ -154,6 +154,10 @@ impl Rule {
         self.other("counter", Vec::new())
     }
 
+    pub fn notrack(self) -> Rule {
+        self.other("notrack", Vec::new())
+    }
+
     pub fn vmap(self, field: Field, map: &str) -> Rule {
         self.load(field).look_up(map, Lookup::DestinationRegister(Register::Verdict))
     }

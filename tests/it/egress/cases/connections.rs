@@ -7,8 +7,8 @@ use crate::egress::lab::Lab;
 use crate::egress::lab::cut::Cut;
 use crate::egress::lab::flows::Flows;
 use crate::egress::lab::frame::Content;
-use crate::egress::lab::host::Host::Pod;
-use crate::egress::lab::host::{MAIN, SELECTED, V4};
+use crate::egress::lab::host::Host::{Neighbour, Pod};
+use crate::egress::lab::host::{MAIN, SELECTED, V4, V6};
 use crate::egress::lab::route::{Connection, Route, expect_sources};
 use crate::egress::lab::ticker::Ticker;
 use crate::egress::lab::wait::until;
@@ -67,7 +67,9 @@ pub fn all_survive_a_drain(lab: &mut Lab) {
     lab.main_egress_on(2);
     let routes = Route::to_partner(&SELECTED);
     let idle: Vec<Connection> = routes.iter().cycle().take(100).map(|route| route.connect()).collect();
-    let (stream, datagrams) = (Stream::start(routes[0]), Flows::start(&routes[..1], MILLISECOND));
+    // This Pod's Node gets no address, so it is the last to learn of the move.
+    let far = Route::to_partner(&[Pod(3, 'a')])[V4];
+    let (stream, datagrams) = (Stream::start(far), Flows::start(&[far], MILLISECOND));
     lab.witness.ask_every(MILLISECOND);
     expect_progress(&stream);
 
@@ -109,7 +111,8 @@ pub fn a_former_egress_node_forwards_no_reply(lab: &mut Lab) {
     assert_eq!(connection.client.read(&mut [0; 4]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
 }
 
-pub fn those_in_which_the_pod_speaks_survive_a_power_cut(lab: &mut Lab) {
+/// The server speaks first, so the next Node knows a connection only if the Pod was tickled.
+pub fn those_that_have_their_own_port_survive_a_power_cut(lab: &mut Lab) {
     lab.main_egress_on(2);
     let pods = [Pod(1, 'a'), Pod(3, 'a'), Pod(4, 'a')];
     let mut idle: Vec<Connection> = Route::to_partner(&pods).into_iter().map(Route::connect).collect();
@@ -121,6 +124,19 @@ pub fn those_in_which_the_pod_speaks_survive_a_power_cut(lab: &mut Lab) {
     lab.expect_takeover(2);
     expect_sources(&pods, MAIN);
     for connection in &idle {
+        connection.download(1);
+        connection.upload(1);
+    }
+}
+
+/// The bridge of node4 has conntrack see these connections, although they are none of the Egress.
+pub fn those_of_a_bridged_pod_within_its_lan_are_left_alone(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let on_lan = [V4, V6].map(|family| Route::new(Pod(4, 'a'), Neighbour, family).connect());
+    lab.replicas.move_to("main", &MAIN, 4);
+    expect_sources(&[Pod(4, 'a')], MAIN);
+    lab.agent(4).expect_renewals(1);
+    for connection in &on_lan {
         connection.upload(1);
         connection.download(1);
     }

@@ -24,6 +24,8 @@ const GIVING_UP: [&str; 2] = ["fenced", "released"];
 const TAKING: [&str; 6] = ["assigned", "probed", "imported", "mapped", "addressed", "announced"];
 /// How often the witness asks while a Node that was lost has the chance to answer again.
 const RELAPSE_ROUNDS: u64 = 40;
+/// The default lease, and the ticks of the kernel's clock by which its end may be late.
+const LEASE: Duration = Duration::from_millis(3_020);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -181,6 +183,14 @@ impl Run<'_> {
         let first = |address| new.iter().find(|it| it.source == address && it.content == Content::Udp).map(|it| it.at);
         let flows_again = MAIN.into_iter().filter_map(first).max();
         let gone = old.last().filter(|_| stays_on_lan).map(|it| it.at);
+        if let Some(gone) = gone.filter(|_| matches!(fault, Fault::Stop(_) | Fault::Kill(_))) {
+            // The agent was stopped before `began`, and the kernel has stamped the frame, so no load can delay this.
+            assert!(
+                gone <= began + LEASE,
+                "node{victim} sent a frame {:?} after it was lost",
+                gone.duration_since(began)
+            );
+        }
         for (what, moment) in [(what, flows_again), ("Node lost, until its own last frame", gone)] {
             if let Some(moment) = moment {
                 self.times.entry(what).or_default().push(moment.duration_since(began).unwrap_or_default());

@@ -2,6 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 use crate::egress::lab::Lab;
 use crate::egress::lab::cut::Cut;
 use crate::egress::lab::flows::Flows;
@@ -10,7 +13,7 @@ use crate::egress::lab::host::{MAIN, NODES, SECOND, SELECTED};
 use crate::egress::lab::route::expect_sources;
 use crate::egress::lab::wait::until;
 use crate::faults::long;
-use crate::fixtures::Clock;
+use crate::fixtures::{Clock, seed};
 
 const KEEP: &str = "--lease-without-quorum=keep";
 
@@ -23,10 +26,13 @@ pub fn no_address_lapses_when_leaders_are_killed(lab: &mut Lab) {
     let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
     let before = NODES.map(|node| lapses(lab, node));
     let (kills, mut longest) = (if long() { 100 } else { 2 }, Duration::ZERO);
+    let mut random = StdRng::seed_from_u64(seed());
     for kill in 1..=kills {
         // A replica that has just restarted grants no vote, which would be a second fault.
         lab.agent(2).expect_renewals(4);
         let leader = lab.replicas.group.leader();
+        // This chooses the moment between two heartbeats.
+        lab.witness.watch(random.random_range(0..100));
         lab.replicas.kill(leader);
         let began = Instant::now();
         lab.replicas.describe();
@@ -91,10 +97,12 @@ pub fn a_kept_address_is_not_taken_while_its_node_answers(lab: &mut Lab) {
 pub fn placements_stay_when_half_of_the_agents_vanish(lab: &mut Lab) {
     lab.main_egress_on(2);
     let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    // Both fall silent before the test waits for either.
     for node in [2, 3] {
-        lab.agent(node).kill();
+        lab.agent(node).process().kill();
     }
     for node in [2, 3] {
+        lab.agent(node).kill();
         lab.replicas.expect_session(node, "vanished");
     }
     lab.objects.expect_unassigned("main", "stays");

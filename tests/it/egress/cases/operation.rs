@@ -43,6 +43,7 @@ pub fn the_lease_of_a_restart_outlasts_its_leader(lab: &mut Lab) {
     assert_eq!(lab.replicas.placements(), placed);
 
     // The successor has ended the long lease.
+    lab.agent(2).expect_renewals(2);
     lab.agent(2).kill();
     lab.expect_takeover(2);
 }

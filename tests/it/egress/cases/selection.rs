@@ -8,9 +8,9 @@ use crate::egress::lab::Lab;
 use crate::egress::lab::flows::Flows;
 use crate::egress::lab::frame::Content;
 use crate::egress::lab::host::Host::{self, Outside, Pod};
-use crate::egress::lab::host::{Dual, MAIN, OTHERS, SECOND, SELECTED, V4, V6};
+use crate::egress::lab::host::{Dual, MAIN, OTHERS, SECOND, SELECTED, V4, V6, ip};
 use crate::egress::lab::objects::{POOLS, condition, denies};
-use crate::egress::lab::route::{Route, expect_sources, expect_usual_sources};
+use crate::egress::lab::route::{PORT, Route, expect_sources, expect_usual_sources};
 use crate::egress::lab::wait::until;
 use crate::kubernetes::harness::{Kind, now};
 
@@ -101,8 +101,10 @@ pub fn an_unknown_pod_passes_or_is_held(lab: &mut Lab) {
         lab.agent(node).start(&["--unknown-pods=drop"], &[]);
         lab.agent(node).expect_ready();
         lab.objects.delete(Kind::Pod, &pod.to_string());
-        for family in [V4, V6] {
+        for (family, service) in [(V4, "10.96.0.11"), (V6, "fd96::11")] {
             Route::new(pod, Outside, family).expect_dropped();
+            // A bridged Pod sends this to its Node, which would masquerade it.
+            Route::new(pod, Outside, family).dialling(ip(service), PORT).expect_dropped();
         }
         let flows = Flows::to_partner(&[pod]);
         let count = || lab.agent(node).metric("egress_dropped_packets_total", "unknown");

@@ -107,10 +107,11 @@ impl Route {
         drop(until(&format!("TCP of {self:?} comes from {source}"), || self.tcp().map(|it| it.source), is_right));
     }
 
-    /// Waits until a datagram gets no answer.
+    /// Waits until three datagrams in a row get no answer.
     #[track_caller]
     pub fn expect_dropped(self) {
-        drop(until(&format!("{self:?} is dropped"), || self.udp(1), Result::is_err));
+        let answered = || (0..3).find_map(|_| self.udp(1).ok());
+        until(&format!("{self:?} is dropped"), answered, Option::is_none);
     }
 }
 
