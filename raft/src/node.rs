@@ -216,6 +216,8 @@ impl Node {
             }),
             free_bytes: replica.disk.free().unwrap_or(0),
             disks_full: self.leads_now().is_some() && replica.watermark.refuses(),
+            ledger_broken: self.metrics().ledger_broken.get() > 0,
+            rows_disputed: self.metrics().rows_disputed.get() > 0,
             staleness: self.staleness(),
             members: Vec::new(),
         };
@@ -312,7 +314,7 @@ impl Node {
         ask_group(&self.replica.inviter(), &others, &change, deadline).await
     }
 
-    /// Whether the disk has room for another snapshot. The replica takes none by itself otherwise.
+    /// Whether the disk has room for another snapshot. One that fills the disk would end the replica at its next write.
     pub fn has_room_for_snapshot(&self) -> bool {
         self.replica.snapshots.has_room(&self.replica.disk, self.replica.config.disk_watermark)
     }

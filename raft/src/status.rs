@@ -49,6 +49,10 @@ pub struct Status {
     pub free_bytes: u64,
     /// Whether it leads, and refuses commands because too few voters have room on disk.
     pub disks_full: bool,
+    /// Whether its ledger failed its latest regular check.
+    pub ledger_broken: bool,
+    /// Whether it leads, and has found rows that differ while no majority agrees.
+    pub rows_disputed: bool,
     /// How old a read here may be; see [`Node::staleness`](crate::Node::staleness).
     pub staleness: Option<Duration>,
     /// The members, ordered by name.

@@ -97,7 +97,8 @@ impl Archiver {
         if is_up_to_date {
             self.progress.succeeded();
         }
-        folder.prune(self.options.keep).await
+        folder.prune(self.options.keep).await?;
+        if is_up_to_date || has_room { Ok(()) } else { Err(ArchiveError::NoRoom) }
     }
 
     /// Archives the log after a snapshot. Returns `false` if this replica has purged entries that the archive lacks.

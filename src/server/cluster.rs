@@ -204,6 +204,12 @@ fn warnings(status: &ReplicaStatus) -> Vec<String> {
     if status.disks_full {
         warnings.push("too few voters have room on disk, so nobody is given an address: make room".to_owned());
     }
+    if status.ledger_broken {
+        warnings.push("this replica's ledger fails its check: run `holdfast check`".to_owned());
+    }
+    if status.rows_disputed {
+        warnings.push("the replicas' rows differ, and no majority agrees: run `holdfast check`".to_owned());
+    }
     for name in status.members.iter().filter(|member| member.diverged).map(|member| &member.id.name) {
         warnings.push(format!("the ledger of {name} differs from the majority's, so it has stopped: replace it"));
     }

@@ -13,6 +13,9 @@ use super::replica::Replica;
 
 /// How often we look whether a snapshot asked for is there.
 const SNAPSHOT_CHECK: Duration = Duration::from_millis(20);
+/// How often we ask for it again. openraft 0.9.25 drops the request while it writes another snapshot, which may be too
+/// old (`SnapshotHandler::trigger_snapshot`).
+const SNAPSHOT_REPEAT: Duration = Duration::from_secs(1);
 
 impl Replica for Node {
     async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
@@ -60,11 +63,24 @@ impl Replica for Node {
         if wanted.is_none() {
             return Err(MemberError::Refused { why: "nothing is applied yet: there is nothing to take".to_owned() });
         }
-        self.take_snapshot().await.map_err(|error| MemberError::NotReady { why: error.to_string() })?;
+        let (has_room, failed) = (self.has_room_for_snapshot(), self.metrics().snapshots_failed.get());
+        let mut next_request = Instant::now();
         loop {
-            let taken = Node::status(self).await.snapshot;
+            if has_room && Instant::now() >= next_request {
+                self.take_snapshot().await.map_err(|error| MemberError::NotReady { why: error.to_string() })?;
+                next_request = Instant::now() + SNAPSHOT_REPEAT;
+            }
+            let Status { snapshot: taken, name, .. } = Node::status(self).await;
             if let Some(index) = taken.filter(|_| taken >= wanted) {
                 return Ok(index);
+            }
+            if !has_room {
+                let why = format!("{name} has no room on disk for a snapshot: make room, or ask another replica");
+                return Err(MemberError::Refused { why });
+            }
+            if self.metrics().snapshots_failed.get() > failed {
+                let why = format!("{name} could not write a snapshot: its log says why");
+                return Err(MemberError::Refused { why });
             }
             if Instant::now() + SNAPSHOT_CHECK >= deadline {
                 return Err(MemberError::Deadline { why: "the snapshot is still being written".to_owned() });

@@ -7,7 +7,8 @@ use std::time::Instant;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::{FreeSpace, Node, NodeConfig, ProposeError};
 use holdfast_statemachine::command::{DeleteNode, Grant, Owner};
-use holdfast_statemachine::{Action, Command, PoolKind, Source};
+use holdfast_statemachine::store::Options;
+use holdfast_statemachine::{Action, Command, Entry, PoolKind, Source, Store};
 
 use crate::cluster::{Cluster, Replica, put_node, soon, wipe};
 
@@ -213,23 +214,56 @@ async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
 
 /// Restarts a follower with a row that the others lack.
 async fn follower_that_differs(cluster: &mut Cluster) -> (String, Node) {
-    use holdfast_statemachine::store::Options;
-    use holdfast_statemachine::{Entry, Store};
     let leader = cluster.leader().await;
     propose(cluster.node(&leader), 0, 5).await;
     cluster.agree().await;
     let follower = cluster.follower().await;
     cluster.replicas.remove(&follower).expect("the replica is running").shutdown().await;
-    {
-        let opened =
-            Store::open(&cluster.data_dir(&follower).join("ledger"), Options::default()).expect("the file is sound");
-        let position = opened.store.position().expect("the store has applied an entry");
-        let entry = Entry { index: 1, term: 1, proposed_at: 0, commands: vec![put_node("nobody-asked-for-this")] };
-        opened.store.apply(&entry, &position).expect("the write succeeds");
-        opened.store.flush().expect("the write succeeds");
-    }
+    let ledger = cluster.data_dir(&follower).join("ledger");
+    add_a_row(&Store::open(&ledger, Options::default()).expect("the file is sound").store);
     let node = cluster.start(&follower).await.clone();
     (follower, node)
+}
+
+/// Writes a row that no entry of the log has made.
+fn add_a_row(store: &Store) {
+    let position = store.position().expect("the store has applied an entry");
+    let entry = Entry { index: 1, term: 1, proposed_at: 0, commands: vec![put_node("nobody-asked-for-this")] };
+    store.apply(&entry, &position).expect("the write succeeds");
+    store.flush().expect("the write succeeds");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_differs_from_the_others_stops_itself() {
+    let mut cluster = Cluster::formed(3).await;
+    let leader = cluster.leader().await;
+    let node = cluster.node(&leader).clone();
+    propose(&node, 0, 5).await;
+    cluster.agree().await;
+    add_a_row(node.store());
+    let compared = node.compare(soon()).await.expect("all three answer");
+    let differing = compared.members.iter().filter(|member| member.difference.is_some());
+    assert_eq!(differing.map(|member| &member.name).collect::<Vec<_>>(), [&leader]);
+    let ended = tokio::time::timeout_at(soon().into(), node.fatal()).await.expect("it stops");
+    assert!(ended.to_string().contains("first Node(\"nobody-asked-for-this\")"), "{ended}");
+    drop(node);
+    cluster.kill(&leader);
+    propose(cluster.node(&cluster.leader().await), 5, 5).await;
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_that_differ_without_a_majority_are_reported_and_stop_nobody() {
+    let mut cluster = Cluster::formed(3).await;
+    let (leader, down) = (cluster.leader().await, cluster.follower().await);
+    let node = cluster.node(&leader).clone();
+    propose(&node, 0, 5).await;
+    cluster.agree().await;
+    cluster.kill(&down);
+    add_a_row(node.store());
+    assert!(!node.compare(soon()).await.expect("two answer").has_majority);
+    assert!(node.status().await.rows_disputed);
+    propose(&node, 5, 5).await;
 }
 
 /// Nobody proposes anything, so only the leader's own marks give the replicas an entry at which to compare.

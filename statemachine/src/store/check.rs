@@ -30,6 +30,16 @@ impl Store {
     /// - the history has no gap,
     /// - the index has the pairs of the changes that the history keeps, and no others.
     pub fn check(self: &Arc<Store>) -> Result<Meta, StoreError> {
+        loop {
+            match self.check_once() {
+                // These end a scan, and say nothing about what is stored.
+                Err(StoreError::SnapshotOverrun { .. } | StoreError::SnapshotReplaced) => {}
+                checked => return checked,
+            }
+        }
+    }
+
+    fn check_once(self: &Arc<Store>) -> Result<Meta, StoreError> {
         let mut scan = self.begin_snapshot();
         let mut tally = Tally::new(scan.meta().clone());
         let mut items = Vec::new();

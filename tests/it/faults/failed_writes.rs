@@ -7,7 +7,7 @@ use holdfast_api::v1::SnapshotRequest;
 
 use super::ask::{grant, holder, large_node, propose, put_pool};
 use super::disk::Disk;
-use super::group::{Group, eventually};
+use super::group::Group;
 use super::serial;
 
 const FULL: &str = "No space left on device";
@@ -43,11 +43,10 @@ async fn fails_at(directory: &str, is_full: bool) {
 
     if directory == "snapshots" {
         // The log has everything, so the replica goes on without the snapshot.
-        eventually("a snapshot fails", async || {
-            drop(group.client().with_timeout(Duration::from_millis(500)).snapshot(SnapshotRequest {}).await);
-            group.log(0).contains("a snapshot could not be taken").then_some(())
-        })
-        .await;
+        let failed = group.client().with_timeout(Duration::from_mins(1)).snapshot(SnapshotRequest {}).await;
+        let why = failed.expect_err("the disk takes nothing").to_string();
+        assert!(why.contains("r0 could not write a snapshot"), "{why}");
+        assert!(group.log(0).contains("a snapshot could not be taken"));
         assert!(write(&group, acknowledged).await);
         acknowledged += 1;
         group.kill(0);
