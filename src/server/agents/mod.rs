@@ -3,6 +3,7 @@
 mod heard;
 mod messages;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -193,8 +194,13 @@ impl AgentService {
         let wish = wish.map_err(|_| unavailable("the Kubernetes API does not answer", None))??;
         (attach.pod.uid, attach.namespace_labels) = (wish.uid, wish.namespace_labels);
         let is_annotated = attach.pools.is_empty() || attach.pools == wish.pools;
-        if is_annotated && attach.addresses.is_empty() {
-            attach.addresses = wish.addresses;
+        if attach.addresses.is_empty() {
+            // The annotation may be meant for another network of the Pod.
+            let is_of_network = |address: &IpAddr| {
+                self.node
+                    .read(|ledger| ledger.pool_with(*address).is_some_and(|pool| attach.pools.contains(&pool.name)))
+            };
+            attach.addresses = wish.addresses.into_iter().filter(|it| is_annotated || is_of_network(it)).collect();
         }
         if is_annotated {
             attach.pools = wish.pools;

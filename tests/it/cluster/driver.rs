@@ -35,6 +35,8 @@ struct Runtime {
     plugins: PathBuf,
     pods: Api<Pod>,
     uids: Vec<String>,
+    /// The pools that the network names, if any.
+    pools: Option<[&'static str; 1]>,
     replica: Process,
     agent: Process,
 }
@@ -58,9 +60,12 @@ fn start_replica(cluster: &Cluster, mode: &str, listen: &str, others: &str) -> P
     Process::start(serve.env("KUBECONFIG", kubeconfig_of(&cluster.directory, "admin")))
 }
 
-/// Creates a Pod, and returns its UID.
-async fn create(pods: &Api<Pod>, number: usize) -> String {
+/// Creates a Pod of the pool `lan`, or one with these annotations. Returns its UID.
+async fn create(pods: &Api<Pod>, number: usize, annotations: Option<Value>) -> String {
     let mut pod = pod(&format!("pod-{number}"), "lan", "driven");
+    if let Some(annotations) = annotations {
+        pod["metadata"]["annotations"] = annotations;
+    }
     pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
     let created = pods.create(&PostParams::default(), &serde_json::from_value(pod).expect("a Pod")).await;
     created.expect("it is allowed").metadata.uid.expect("it has one")
@@ -90,11 +95,12 @@ impl Runtime {
         cluster.apply(&[node("driven"), pool("lan", "10.88.100.1", "10.88.100.8", "10.88.0.1/16")]);
         let (pods, mut uids) = (Api::default_namespaced(cluster.client().await), Vec::new());
         for number in 0..PODS {
-            uids.push(create(&pods, number).await);
+            uids.push(create(&pods, number, None).await);
         }
         let files = tempfile::tempdir().expect("a temporary directory");
         let replica = start_replica(&cluster, "standalone", GROUP, "");
-        Runtime { agent: ready_agent(files.path()), cluster, files, plugins: plugins(), pods, uids, replica }
+        let agent = ready_agent(files.path());
+        Runtime { agent, cluster, files, plugins: plugins(), pods, uids, pools: None, replica }
     }
 
     /// Begins a call. `more` are further `CNI_ARGS`, which come first.
@@ -110,7 +116,10 @@ impl Runtime {
         bridge.env("CNI_ARGS", format!("IgnoreUnknown=1;{more}{named}"));
         bridge.env("CNI_NETNS", netns).env("CNI_PATH", &self.plugins);
         let mut call = bridge.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn().expect("it starts");
-        let ipam = json!({"type": "holdfast-ipam", "agentDir": self.files.path().join("disk")});
+        let mut ipam = json!({"type": "holdfast-ipam", "agentDir": self.files.path().join("disk")});
+        if let Some(pools) = self.pools {
+            ipam["pools"] = json!(pools);
+        }
         let config = json!({"cniVersion": "1.1.0", "name": "pods", "type": "bridge", "bridge": "lan", "ipam": ipam});
         call.stdin.take().expect("is piped").write_all(config.to_string().as_bytes()).expect("it reads");
         call
@@ -126,9 +135,9 @@ impl Runtime {
     }
 
     /// Deletes a Pod by force, and creates another of its name.
-    async fn replace(&mut self, pod: usize) {
+    async fn replace(&mut self, pod: usize, annotations: Option<Value>) {
         self.pods.delete(&format!("pod-{pod}"), &DeleteParams::default().grace_period(0)).await.expect("it is there");
-        self.uids[pod] = create(&self.pods, pod).await;
+        self.uids[pod] = create(&self.pods, pod, annotations).await;
     }
 
     fn kill_agent(&mut self) {
@@ -156,6 +165,7 @@ async fn calls_in_any_order_and_kills() {
     let Some(cluster) = Cluster::without_nodes("cluster::driver::calls_in_any_order_and_kills") else { return };
     let mut runtime = Runtime::start(cluster).await;
     a_late_del_takes_nothing_from_the_new_sandbox(&runtime).await;
+    the_network_and_annotations_choose_the_address(&mut runtime).await;
     an_add_that_is_overtaken_by_its_del_leaves_nothing(&runtime).await;
     a_sandbox_outlives_the_journal_and_ends_with_its_namespace(&mut runtime).await;
     a_node_has_one_agent(&runtime);
@@ -171,6 +181,29 @@ async fn a_late_del_takes_nothing_from_the_new_sandbox(runtime: &Runtime) {
     assert_refused(answer(runtime.call("ADD", 1, "taken", "IP=10.88.100.5;")), "is held by Pod default/pod-0");
     assert_refused(answer(runtime.call("ADD", 0, "stale", "K8S_POD_UID=other;")), "does not have the UID other");
     runtime.del(0, "new");
+}
+
+async fn the_network_and_annotations_choose_the_address(runtime: &mut Runtime) {
+    runtime.replace(4, Some(json!({"ipam.antrea.io/pod-ips": "10.88.100.7"}))).await;
+    assert_refused(runtime.add(4, "without"), "the network pods names no pools");
+    runtime.pools = Some(["lan"]);
+    assert_eq!(runtime.add(4, "named").as_deref(), Ok("10.88.100.7"));
+    runtime.del(4, "named");
+    runtime.replace(4, Some(json!({"ipam.antrea.io/pod-ips": "10.99.0.7"}))).await;
+    runtime.add(4, "second").expect("the annotation is of another network");
+    runtime.del(4, "second");
+
+    runtime.pools = None;
+    runtime.cluster.kube("annotate namespace default ipam.antrea.io/ippools=lan");
+    runtime.replace(4, Some(json!({}))).await;
+    eventually("the pools of its Namespace count", async || {
+        let container = format!("inherits-{}", rand::random::<u32>());
+        let added = runtime.add(4, &container);
+        runtime.del(4, &container);
+        added.ok()
+    })
+    .await;
+    runtime.settles_at(&[]).await;
 }
 
 async fn an_add_that_is_overtaken_by_its_del_leaves_nothing(runtime: &Runtime) {
@@ -248,7 +281,7 @@ async fn kills_at_random_points(runtime: &mut Runtime) {
             }
         }
         if verb == "ADD" {
-            runtime.replace(pod).await;
+            runtime.replace(pod, None).await;
         }
         if of_agent {
             runtime.agent = ready_agent(runtime.files.path());

@@ -9,13 +9,15 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use holdfast_api::v1::{AgentId, HeartbeatRequest};
+use holdfast_api::{Access, Client};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Kubelet;
 use super::forwarder::Forwarder;
-use super::harness::{Fixture, Kind, PATIENCE, PAUSE};
-use crate::fixtures::{Group, Ran, command, free_addresses, run};
+use super::harness::{Fixture, Kind, PATIENCE, PAUSE, node};
+use crate::fixtures::{Group, Ran, command, credentials, free_addresses, run};
 
 /// Who has which role. The certificates of `holdfast certs` name these groups.
 const ROLES: &str = "\
@@ -72,6 +74,15 @@ impl Laptop {
             fixture.api.until(Kind::Pod, "holdfast", &pod, "a Node", is_bound).await;
         }
         Some(Laptop { group, directory, fixture, _kubelet: kubelet, _forwarder: forwarder })
+    }
+
+    /// Runs a client verb as the cluster's administrator, until it succeeds.
+    async fn insist(&self, words: &str) {
+        let (script, deadline) = (format!("holdfast {words} --kubernetes"), Instant::now() + PATIENCE);
+        while let failed @ Ran { code: 1.., .. } = self.fixture.control_plane().shell(self.directory.path(), &script) {
+            assert!(Instant::now() < deadline, "{failed:#?}");
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     /// The kubeconfig of a new user, who may do nothing yet.
@@ -220,4 +231,22 @@ async fn a_replica_checks_the_token_of_a_node_without_the_api_server() {
     assert!(forged.err.contains("has not signed the token"), "{forged:#?}");
     let higher = ask(&viewer, "2s");
     assert_ne!(higher.code, 0, "a higher role needs the API server: {higher:#?}");
+
+    let credentials = Some(credentials(laptop.directory.path(), false));
+    let access = Access { credentials, token: Some(agent.trim().to_owned()), ..Access::default() };
+    let client = Client::with_access(&laptop.group.endpoints, &access).expect("endpoints");
+    let id = AgentId { node: "node".into(), machine: "machine".into(), boot: "boot".into() };
+    let heartbeat = async || client.heartbeat(HeartbeatRequest { agent: Some(id.clone()), recorded: None }).await;
+    laptop.insist("node get node").await;
+    laptop.insist("leader transfer --to c").await;
+    heartbeat().await.expect("a leader without the API server accepts the agent");
+
+    laptop.insist("leader transfer --to a").await;
+    laptop.fixture.api.delete(Kind::Node, "", "node").await;
+    laptop.fixture.api.create(Kind::Node, &node("node")).await;
+    let deadline = Instant::now() + PATIENCE;
+    while !heartbeat().await.is_err_and(|why| why.to_string().contains("the token is of a former Node named node")) {
+        assert!(Instant::now() < deadline, "the token outlives its Node");
+        tokio::time::sleep(PAUSE).await;
+    }
 }
