@@ -9,8 +9,8 @@ use holdfast_api::v1::{StatusRequest, StatusResponse};
 use super::load::Load;
 use super::nodes::{Cluster, NODES};
 use super::replicas::{ROOT, Replicas};
+use super::wait::eventually;
 use super::workloads::is_reachable;
-use crate::faults::group::eventually;
 use crate::faults::serial;
 use crate::fixtures::Process;
 
@@ -47,6 +47,7 @@ async fn replicas_as_pods() {
     a_power_cut_stops_one_replica_alone(&mut replicas).await;
     a_deleted_pod_comes_back_as_the_same_member(&replicas).await;
     a_replica_without_its_volume_waits_to_be_replaced(&replicas).await;
+    the_documented_steps_begin_a_group_from_one_survivor(&replicas).await;
     pods_have_kept_their_addresses(&replicas).await;
     agents_take_away_what_they_installed(&replicas.cluster).await;
     helm_installs_a_group_in_the_place_of_this_one(&replicas);
@@ -94,21 +95,22 @@ async fn a_rolling_restart_loses_no_write(replicas: &Replicas) {
         .map(|replica| ["--namespace=holdfast", "logs", "--follow", &replica.name])
         .map(|logs| Process::start(&mut replicas.cluster.kubectl_command(&logs)))
         .collect();
+    for logs in &mut former {
+        // One that began later could follow the next Pod of that name.
+        logs.line(|line| line.contains("\"started\""));
+    }
     let load = Load::start(replicas.client(0..3)).await;
     load.progress().await;
     replicas.kubectl(&["rollout", "restart", "statefulset/holdfast"]).expect(0);
     replicas.rolled_out();
     load.progress().await;
     println!("{} writes around a rolling restart", load.stop().await);
-    let mut leaders = 0;
     for logs in &mut former {
         logs.end();
-        let until_stopped = logs.seen().iter().take_while(|line| !line.contains("\"stopping\""));
-        let changes = until_stopped.filter(|line| line.contains(" leads"));
-        leaders += u64::from(changes.last().is_some_and(|line| line.contains("this replica leads")));
     }
-    let terms = replicas.status().await[0].term - before[0].term;
-    assert_eq!(terms, leaders, "each leader that ended handed its lead over once");
+    // A busy machine may cause further elections, so the terms are not counted here. The simulation counts them.
+    let is_said = |words: &str| former.iter().flat_map(Process::seen).any(|line| line.contains(words));
+    assert!(is_said("\"transferring leadership\""), "no leader has handed its lead over");
 }
 
 async fn a_power_cut_stops_one_replica_alone(replicas: &mut Replicas) {
@@ -148,20 +150,39 @@ async fn a_replica_without_its_volume_waits_to_be_replaced(replicas: &Replicas) 
     })
     .await;
     assert_eq!(replace, "member replace holdfast-0");
-    let log = replicas.kubectl(&["logs", "holdfast-0"]).expect(0).out;
-    assert!(log.contains(&replace), "{log}");
+    // The replica answers before its kubelet has noticed that it runs.
+    let logged = async || replicas.kubectl(&["logs", "holdfast-0"]).out.contains(&replace).then_some(());
+    eventually("its log names the command, too", logged).await;
     // Until the cluster's DNS has the new Pod's address, the leader does not find it.
     let in_pod = format!("exec holdfast-0 -- holdfast {replace}");
     let replaces = async || {
         let ran = replicas.kubectl(&in_pod.split(' ').collect::<Vec<_>>());
         println!("{}{}", ran.out, ran.err);
-        (ran.code == 0).then_some(())
+        // An attempt whose answer came too late may have done it.
+        (ran.code == 0 || ran.err.contains("there is nothing to replace")).then_some(())
     };
     eventually("the command works in its Pod", replaces).await;
     replicas.rolled_out();
     let after = replicas.status().await;
     assert_eq!(after[0].cluster_id, before[0].cluster_id);
     assert_ne!(after[0].id, before[0].id, "an id whose data is lost is never used again");
+}
+
+async fn the_documented_steps_begin_a_group_from_one_survivor(replicas: &Replicas) {
+    let page = include_str!("../../../docs/operations.md");
+    let steps = page.split_once("```bash\n").and_then(|(_, rest)| rest.split("```").next()).expect("a block");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    std::fs::write(directory.path().join("steps"), steps).expect("writes");
+    let held = || replicas.holdfast("reservation list -o json").expect(0).json()["items"].take();
+    let (before, former) = (held(), replicas.status().await.remove(0).cluster_id);
+    for lost in ["holdfast-1", "holdfast-2"] {
+        replicas.cluster.add_volume(replicas.node_of(lost));
+    }
+    println!("{}", replicas.cluster.shell(directory.path(), "timeout 240 bash -euo pipefail steps").expect(0).out);
+    replicas.rolled_out();
+    let after = replicas.status().await.remove(0);
+    assert!(after.cluster_id != former && after.members.iter().filter(|it| it.voter).count() == 3, "{after:?}");
+    assert_eq!(held(), before);
 }
 
 async fn pods_have_kept_their_addresses(replicas: &Replicas) {

@@ -7,4 +7,5 @@ mod load;
 pub mod nodes;
 mod pods;
 mod replicas;
+mod wait;
 mod workloads;

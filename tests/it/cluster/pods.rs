@@ -15,8 +15,8 @@ use serde_json::json;
 use super::egress::an_egress_address_outlasts_a_drain_and_a_power_cut;
 use super::nodes::{Cluster, NODES};
 use super::replicas::Replicas;
+use super::wait::eventually;
 use super::workloads::{is_reachable, pod, pool, set_of};
-use crate::faults::group::eventually_within;
 use crate::faults::{long, serial};
 use crate::fixtures::{credentials, http_get, run};
 
@@ -68,10 +68,8 @@ async fn pods_get_their_addresses() {
     until("all voters are back and pass the check", async || replicas.holdfast("check").code == 0).await;
 }
 
-/// The kubelet tries again after 10 to 15 s, and some cases take several tries.
 async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let look = async || holds().await.then_some(());
-    eventually_within(Duration::from_mins(2), Duration::from_millis(500), what, look).await;
+    eventually(what, async || holds().await.then_some(())).await;
 }
 
 impl Replicas {
@@ -112,6 +110,12 @@ impl Replicas {
 
 fn reaches(cluster: &Cluster, node: usize, address: &str) -> bool {
     cluster.on(node, &format!("LC_ALL=C timeout 5 bash -c '< /dev/tcp/{address}/9'")).err.contains("refused")
+}
+
+/// Has the next Pod of a new StatefulSet run on this Node.
+fn retarget(cluster: &Cluster, set: &str, pools: &str, node: &str) {
+    cluster.apply(&[set_of(1, &pod(set, pools, node))]);
+    cluster.kube(&format!("wait --for=jsonpath={{.status.observedGeneration}}=2 --timeout=60s statefulset/{set}"));
 }
 
 fn metric(node: usize, name: &str) -> usize {
@@ -183,9 +187,9 @@ async fn a_pod_that_moves_is_announced(replicas: &mut Replicas) {
     };
     cluster.apply(&[set_of(1, &pod("mover", "lan,six", "node1"))]);
     let former = replicas.started("mover-0").await;
-    assert!(former.addresses.iter().all(|address| is_reachable(address)));
+    until("the Pod answers", async || former.addresses.iter().all(|address| is_reachable(address))).await;
     let former_mac = mac(&former.addresses[0]);
-    cluster.apply(&[set_of(1, &pod("mover", "lan,six", "node2"))]);
+    retarget(cluster, "mover", "lan,six", "node2");
     cluster.kube("delete pod mover-0");
     assert_eq!(cluster.running("mover-0").await, former.addresses);
     for address in &former.addresses {
@@ -258,7 +262,7 @@ async fn forced(replicas: &Replicas, set: &str, keep_alive: &str) -> Attachment 
     let (cluster, name) = (&replicas.cluster, &format!("{set}-0"));
     cluster.apply(&[set_of(1, &pod(set, "lan", "node3"))]);
     let former = replicas.started(name).await;
-    cluster.apply(&[set_of(1, &pod(set, "lan", "node1"))]);
+    retarget(cluster, set, "lan", "node1");
     cluster.on(3, &keep_alive.replace("SANDBOX", &former.container)).expect(0);
     cluster.kube(&format!("delete pod {name} --force"));
     replicas.says(name, &["still in use", &former.pod_uid, "holdfast node fence node3"]).await;
@@ -267,7 +271,7 @@ async fn forced(replicas: &Replicas, set: &str, keep_alive: &str) -> Attachment 
 
 async fn after_a_deletion_by_force_the_next_pod_waits(replicas: &mut Replicas) {
     let former = forced(replicas, "forced", "pkill -STOP -f '^[^ ]*containerd-shim.*SANDBOX'").await;
-    assert!(is_reachable(&former.addresses[0]));
+    until("the former Pod answers", async || is_reachable(&former.addresses[0])).await;
     assert!(replicas.holdfast("node fence node3").expect(1).err.contains("is Ready"));
     replicas.cluster.on(3, "pkill -CONT containerd-shim").expect(0);
     assert_eq!(replicas.made_anew("forced-0", &former).await.node, "node1");
@@ -288,12 +292,11 @@ async fn a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted(replicas: &mu
         } else {
             replicas.cluster.kube(TAINT);
         }
-        until("the attachment has ended", async || !replicas.attachments(set).await.contains(&former)).await;
+        replicas.made_anew(&format!("{set}-0"), &former).await;
         if set == "tainted" {
             replicas.cluster.kube(&format!("{TAINT}-"));
         }
         replicas.cluster.power_on(3);
-        replicas.made_anew(&format!("{set}-0"), &former).await;
         resident = replicas.made_anew("resident", &resident).await;
         replicas.all_ready();
     }
