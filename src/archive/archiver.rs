@@ -85,11 +85,15 @@ impl Archiver {
             }
             None => false,
         };
-        let has_room = self.node.has_room_for_snapshot();
-        if !is_up_to_date && has_room && self.asked.is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY) {
+        if !is_up_to_date && self.asked.is_none_or(|at| at.elapsed() >= SNAPSHOT_RETRY) {
             self.asked = Some(Instant::now());
-            // This fails only if the replica stops.
-            drop(self.node.take_snapshot().await);
+            if self.node.has_room_for_snapshot() {
+                // This fails only if the replica stops.
+                drop(self.node.take_snapshot().await);
+            } else {
+                warn!("the archive is not up to date: this replica has no room on disk for a snapshot");
+                self.progress.failed();
+            }
         }
         if status.snapshot > newest.map(|(index, _)| index) {
             self.put_snapshot(folder, newest.map(|(index, _)| index)).await?;
@@ -97,8 +101,7 @@ impl Archiver {
         if is_up_to_date {
             self.progress.succeeded();
         }
-        folder.prune(self.options.keep).await?;
-        if is_up_to_date || has_room { Ok(()) } else { Err(ArchiveError::NoRoom) }
+        folder.prune(self.options.keep).await
     }
 
     /// Archives the log after a snapshot. Returns `false` if this replica has purged entries that the archive lacks.

@@ -12,7 +12,4 @@ pub enum ArchiveError {
     /// The replica's snapshot or log cannot be read.
     #[error(transparent)]
     Replica(#[from] holdfast_raft::Error),
-    /// The archive needs a newer snapshot, and the replica cannot take one.
-    #[error("a snapshot is due, and this replica has no room on disk for it")]
-    NoRoom,
 }

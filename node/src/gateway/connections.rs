@@ -63,11 +63,13 @@ struct Mapping {
     source: IpAddr,
     /// For a Pod of this Node, the Node that really carries its Egress address.
     way: Option<String>,
+    /// The Egress address that it had when it last had a way.
+    known_as: Option<IpAddr>,
 }
 
 impl Mapping {
     /// There is none for a Pod that is left alone, or that runs elsewhere and does not leave from here.
-    fn of(address: IpAddr, pod: &Pod) -> Option<Mapping> {
+    fn of(address: IpAddr, pod: &Pod, before: Option<&Mapping>) -> Option<Mapping> {
         let source = match pod.fate {
             Fate::Translated(source) => source,
             Fate::Tunnelled | Fate::Dropped if pod.is_local => address,
@@ -75,18 +77,25 @@ impl Mapping {
         };
         let is_open = pod.route.realised || source != address;
         let way = (pod.is_local && is_open).then(|| pod.route.egress_node.clone());
-        Some(Mapping { uid: Some(pod.route.pod_uid.clone()), source, way })
+        let known_as = if way.is_some() { pod.route.source.parse().ok() } else { before.and_then(|it| it.known_as) };
+        Some(Mapping { uid: Some(pod.route.pod_uid.clone()), source, way, known_as })
     }
 
     /// Whether the connections of an earlier mapping need nothing. Listing them takes milliseconds, which count in a move.
     fn continues(&self, before: &Mapping) -> bool {
         (&self.uid, self.source) == (&before.uid, before.source) && (self.way.is_none() || self.way == before.way)
     }
+
+    /// Whether those connections can go on now. Under another address a tickle would only have them reset, although
+    /// their own may come back.
+    fn resumes(&self, before: &Mapping) -> bool {
+        self.way.is_some() && (before.uid.is_none() || self.known_as == before.known_as)
+    }
 }
 
 impl Swept {
     pub fn inherited(selected: impl Iterator<Item = IpAddr>) -> Swept {
-        Swept(selected.map(|pod| (pod, Mapping { uid: None, source: pod, way: None })).collect())
+        Swept(selected.map(|pod| (pod, Mapping { uid: None, source: pod, way: None, known_as: None })).collect())
     }
 
     /// Removes the connections whose mapping has ended, and gives the others the source that they need here.
@@ -94,14 +103,16 @@ impl Swept {
     /// A Pod of this Node whose way out has moved is tickled. The server has missed the Pod's last acknowledgements, and
     /// would wait for its timer. After a failure, the next Egress Node also learns of a connection only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
-        let mapped = plan.pods.iter().filter_map(|(address, pod)| Some((*address, Mapping::of(*address, pod)?)));
-        let (before, now): (_, BTreeMap<_, _>) = (&self.0, mapped.collect());
+        let before = &self.0;
+        let mapped = plan.pods.iter().filter_map(|(at, pod)| Some((*at, Mapping::of(*at, pod, before.get(at))?)));
+        let now: BTreeMap<_, _> = mapped.collect();
         let is_same = |pod: &IpAddr| now.get(pod).zip(before.get(pod)).is_some_and(|(now, then)| now.continues(then));
         let changed: BTreeSet<IpAddr> = before.keys().chain(now.keys()).copied().filter(|pod| !is_same(pod)).collect();
         let is_own = |address| plan.network.theirs().any(|it| it.network.addr() == address);
         let has_changed = |it: &Connection| {
             let (pod, server) = (it.client.ip(), it.server.ip());
-            let stays_on_lan = || it.asked == it.server && plan.near.contains(server) && plan.is_bridged(pod);
+            let is_plain = (it.source, it.server) == (it.client, it.asked);
+            let stays_on_lan = || is_plain && plan.near.contains(server) && plan.is_bridged(pod);
             changed.contains(&pod) && !plan.internal.contains(server) && !is_own(server) && !stays_on_lan()
         };
         let entries = if changed.is_empty() { Vec::new() } else { Entry::list(netlink, has_changed)? };
@@ -110,7 +121,9 @@ impl Swept {
             let (pod, source) = (entry.connection.client.ip(), entry.connection.source.ip());
             let former = before.get(&pod).and_then(|it| it.uid.as_ref());
             let same = now.get(&pod).filter(|it| former.is_none() || former == it.uid.as_ref());
-            if former.is_some() && same.is_some_and(|it| it.way.is_some()) && entry.connection.is_established() {
+            if same.zip(before.get(&pod)).is_some_and(|(now, then)| now.resumes(then))
+                && entry.connection.is_established()
+            {
                 stalled.push(entry.connection);
             }
             if same.is_some_and(|it| it.source == source) {

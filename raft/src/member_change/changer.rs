@@ -1,6 +1,7 @@
 //! Adds, promotes, moves, replaces and removes members, as leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -335,6 +336,10 @@ impl MemberChanger {
     /// it. The others could forward nothing to this replica, not even the operator's request.
     pub(crate) async fn update_own_address(&self, deadline: Instant) {
         let Some(known) = self.members.get(self.node).filter(|known| known.address != self.address) else { return };
+        // A replica that was started without its options advertises an address at which no other machine finds it.
+        if is_loopback(&self.address) && !is_loopback(&known.address) {
+            return;
+        }
         // The group may know it by another name of the same place.
         if self.inviter.identify(&known.address).await.is_ok_and(|there| there.node == self.node) {
             return;
@@ -363,6 +368,10 @@ impl MemberChanger {
             tracing::debug!(%error, "a change of voters is still half done");
         }
     }
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:") || address.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback())
 }
 
 /// How long to wait for a member, so that enough time is left to make the change.
