@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::raft::v1 as pb;
 
-use super::change::MemberChange;
+use super::change::{MemberChange, NOTHING_TO_REPLACE};
 use super::changer::{Made, MemberChanger};
 use crate::deadline::{millis_until, pause_before_retry};
 use crate::election::Leadership;
@@ -32,10 +32,9 @@ impl ChangeRouter {
             _ => Vec::new(),
         };
         let has_left = || leaving.iter().any(|(node, ..)| self.members.get(*node).is_none());
-        let answered = |answer| match (change, answer) {
-            (MemberChange::Remove(_), Err(MemberError::Unknown { .. })) if !leaving.is_empty() => Ok(()),
-            (MemberChange::Replace(..), Err(MemberError::Refused { .. })) if has_left() => Ok(()),
-            (_, answer) => answer,
+        let answered = |answer| match answer {
+            Err(error) if was_made(change, &error, !leaving.is_empty(), has_left()) => Ok(()),
+            answer => answer,
         };
         // The next leader would transfer its own leadership.
         let is_transfer = matches!(change, MemberChange::Transfer(_));
@@ -77,6 +76,18 @@ impl ChangeRouter {
     }
 }
 
+/// Whether an error says that an earlier attempt has made the change. `was_member`: somebody had the name before the first
+/// attempt. `has_left`: one of these is no member any more.
+///
+/// The latter alone proves no replacement. It may be the new replica, whose addition the next leader has undone.
+fn was_made(change: &MemberChange, error: &MemberError, was_member: bool, has_left: bool) -> bool {
+    match (change, error) {
+        (MemberChange::Remove(_), MemberError::Unknown { .. }) => was_member,
+        (MemberChange::Replace(..), MemberError::Refused { why }) => has_left && why.ends_with(NOTHING_TO_REPLACE),
+        _ => false,
+    }
+}
+
 /// Asks the replica at an address, which may lead, for a change. `Err`: it has not made the change, or its answer is
 /// lost. The request is to be repeated.
 pub(super) async fn send(
@@ -97,5 +108,21 @@ pub(super) async fn send(
     match answer.map_err(|status| status.message().to_owned())?.into_inner().refused {
         None => Ok(Ok(())),
         Some(refused) => refusal::member_error_of(&refused).map(Err),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_replacement_counts_as_made_only_if_the_leader_finds_nothing_to_replace() {
+        let counts = |why: &str, has_left| {
+            let (change, why) = (MemberChange::Replace("b".to_owned(), None), why.to_owned());
+            was_made(&change, &MemberError::Refused { why }, true, has_left)
+        };
+        assert!(counts(NOTHING_TO_REPLACE, true));
+        assert!(!counts(NOTHING_TO_REPLACE, false), "the member had its data all the time");
+        assert!(!counts("b.test:7701 does not answer", true));
     }
 }
