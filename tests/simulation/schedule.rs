@@ -390,8 +390,11 @@ impl Schedule {
     pub fn follower_that_needs_a_snapshot(&mut self) -> Result<(usize, usize), String> {
         let (leader, follower) = self.formed()?;
         self.set_all_links(follower, Link { cut: true, ..Link::default() });
-        let last = self.applied(follower);
-        self.until("the log is purged", |schedule| schedule.hosts[leader].view().purged > last + 20)?;
+        let has = self.applied(follower);
+        self.until("the log is purged", |schedule| schedule.purged(leader) > has + 20)?;
+        // The entries that the leader has sent until now arrive as soon as the link is mended.
+        let will_have = self.applied(leader);
+        self.until("the log is purged again", |schedule| schedule.purged(leader) > will_have + 20)?;
         Ok((leader, follower))
     }
 
