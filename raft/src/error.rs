@@ -300,6 +300,12 @@ pub enum MemberError {
         /// The name.
         name: String,
     },
+    /// The member that was to be replaced has its data.
+    #[error("{name} is a member and has its data: there is nothing to replace")]
+    NothingToReplace {
+        /// Its name.
+        name: String,
+    },
     /// The group's state does not allow the change.
     #[error("{why}")]
     Refused {

@@ -82,7 +82,9 @@ pub fn member(error: &MemberError) -> Status {
     let reason = match error {
         MemberError::Unknown { name } => Reason::NotFound(NotFound { kind: "member".to_owned(), name: name.clone() }),
         MemberError::Refused { why } => Reason::Refused(Refused { why: why.clone() }),
-        MemberError::Rules { .. } => Reason::Refused(Refused { why: text.clone() }),
+        MemberError::Rules { .. } | MemberError::NothingToReplace { .. } => {
+            Reason::Refused(Refused { why: text.clone() })
+        }
         MemberError::Deadline { why } => Reason::FateUnknown(FateUnknown { why: why.clone() }),
         MemberError::NotReady { .. } => Reason::NoLeader(NoLeader { last_known: None }),
     };

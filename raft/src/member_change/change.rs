@@ -4,9 +4,6 @@ use holdfast_api::raft::v1::change_members_request::{Change, Place};
 
 use crate::error::MemberError;
 
-/// How a leader ends its refusal to replace a member that is up to date and the only one of its name.
-pub(super) const NOTHING_TO_REPLACE: &str = "there is nothing to replace";
-
 /// A change of the members or of the leader.
 #[derive(Clone, Debug)]
 pub enum MemberChange {

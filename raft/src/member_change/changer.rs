@@ -12,7 +12,7 @@ use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::sync::{MutexGuard, watch};
 
-use super::change::{NOTHING_TO_REPLACE, late, refused};
+use super::change::{late, refused};
 use super::transfer::LeadershipTransfer;
 use crate::applied::Applied;
 use crate::error::MemberError;
@@ -176,7 +176,7 @@ impl MemberChanger {
         let former = self.members.named(name);
         let others: BTreeSet<NodeId> = former.iter().map(|(other, ..)| *other).filter(|other| *other != node).collect();
         if others.is_empty() {
-            return refused(format!("{name} at {address} is a member and has its data: {NOTHING_TO_REPLACE}"));
+            return Err(MemberError::NothingToReplace { name: name.to_owned() });
         }
         let voters = self.members.next_voters();
         if !voters.is_disjoint(&others) {

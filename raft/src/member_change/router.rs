@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::raft::v1 as pb;
 
-use super::change::{MemberChange, NOTHING_TO_REPLACE};
+use super::change::MemberChange;
 use super::changer::{Made, MemberChanger};
 use crate::deadline::{millis_until, pause_before_retry};
 use crate::election::Leadership;
@@ -83,7 +83,7 @@ impl ChangeRouter {
 fn was_made(change: &MemberChange, error: &MemberError, was_member: bool, has_left: bool) -> bool {
     match (change, error) {
         (MemberChange::Remove(_), MemberError::Unknown { .. }) => was_member,
-        (MemberChange::Replace(..), MemberError::Refused { why }) => has_left && why.ends_with(NOTHING_TO_REPLACE),
+        (MemberChange::Replace(..), MemberError::NothingToReplace { .. }) => has_left,
         _ => false,
     }
 }
@@ -117,12 +117,13 @@ mod tests {
 
     #[test]
     fn a_refused_replacement_counts_as_made_only_if_the_leader_finds_nothing_to_replace() {
-        let counts = |why: &str, has_left| {
-            let (change, why) = (MemberChange::Replace("b".to_owned(), None), why.to_owned());
-            was_made(&change, &MemberError::Refused { why }, true, has_left)
+        let counts = |error: &MemberError, has_left| {
+            let forwarded = refusal::member_error_of(&refusal::of_member_change(error.clone())).expect("it is final");
+            was_made(&MemberChange::Replace("b".to_owned(), None), &forwarded, true, has_left)
         };
-        assert!(counts(NOTHING_TO_REPLACE, true));
-        assert!(!counts(NOTHING_TO_REPLACE, false), "the member had its data all the time");
-        assert!(!counts("b.test:7701 does not answer", true));
+        let nothing_to_replace = MemberError::NothingToReplace { name: "b".to_owned() };
+        assert!(counts(&nothing_to_replace, true));
+        assert!(!counts(&nothing_to_replace, false), "the member had its data all the time");
+        assert!(!counts(&MemberError::Refused { why: "b.test:7701 does not answer".to_owned() }, true));
     }
 }

@@ -58,7 +58,9 @@ pub(crate) fn propose_error_of(refused: Refused) -> ProposeError {
         Reason::Deadline => ProposeError::Deadline { why: refused.message },
         Reason::NotReady | Reason::Refused => ProposeError::NotReady { why: refused.message },
         Reason::Stopping => ProposeError::Stopping,
-        Reason::Unknown | Reason::Unspecified | Reason::Rules => ProposeError::Unknown { why: refused.message },
+        Reason::Unknown | Reason::Unspecified | Reason::Rules | Reason::NothingToReplace => {
+            ProposeError::Unknown { why: refused.message }
+        }
     }
 }
 
@@ -71,6 +73,7 @@ pub(crate) fn of_member_change(error: MemberError) -> Refused {
             (refused.size, refused.max) = (known.into(), in_force.into());
             (Reason::Rules, name)
         }
+        MemberError::NothingToReplace { name } => (Reason::NothingToReplace, name),
         MemberError::Refused { why } => (Reason::Refused, why),
         MemberError::Deadline { why } => (Reason::Deadline, why),
         MemberError::NotReady { why } => (Reason::NotReady, why),
@@ -87,6 +90,7 @@ pub(crate) fn member_error_of(refused: &Refused) -> Result<MemberError, String> 
     match refused.reason() {
         Reason::NotLeader | Reason::NotReady => Err(why),
         Reason::Unspecified => Ok(MemberError::Unknown { name: why }),
+        Reason::NothingToReplace => Ok(MemberError::NothingToReplace { name: why }),
         Reason::Deadline => Ok(MemberError::Deadline { why }),
         Reason::Rules => {
             let number = |number: u64| Rules::try_from(number).unwrap_or(Rules::MAX);

@@ -62,7 +62,7 @@ async fn an_empty_replica_takes_no_part_until_it_replaces_its_former_self() {
 async fn only_a_lost_member_is_replaced() {
     let cluster = Cluster::formed(3).await;
     let refused = cluster.node("a").replace("b", None, soon()).await;
-    assert!(matches!(refused, Err(MemberError::Refused { .. })), "{refused:?}");
+    assert_eq!(refused, Err(MemberError::NothingToReplace { name: "b".to_owned() }));
     let refused = cluster.node("b").replace("x", None, soon()).await;
     assert_eq!(refused, Err(MemberError::Unknown { name: "x".to_owned() }));
 }
