@@ -118,6 +118,10 @@ pub struct Flags {
     /// this [default: 512KiB]
     #[arg(long, env = "HOLDFAST_STATUS_RATE", value_name = "SIZE", help_heading = "Kubernetes")]
     status_rate: Option<ByteSize>,
+    /// A Namespace that makes StatefulSets in a loop waits for their addresses to be written into status
+    #[arg(long, env = "HOLDFAST_PACE_TENANTS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", help_heading = "Kubernetes")]
+    pace_tenants: Option<bool>,
     /// How often the leader checks that the Kubernetes API still fits the mode, and looks for Warnings to repeat, 1s to
     /// 1m [default: 1m]
     #[arg(long, env = "HOLDFAST_RECHECK_PERIOD", value_name = "DURATION", help_heading = "Kubernetes")]
@@ -319,8 +323,8 @@ impl Flags {
         first! {
             name data_dir listen advertise initial_members resolve cluster_token policy default_capacity
             cert_file key_file trusted_ca_file replica_organization roles_file plaintext
-            log_format log_level metrics_listen kubernetes node_grace node_stable status_rate recheck_period
-            egress_gateway egress_lease egress_vanish_share
+            log_format log_level metrics_listen kubernetes node_grace node_stable status_rate pace_tenants
+            recheck_period egress_gateway egress_lease egress_vanish_share
             entry_commands entry_bytes waiting_commands waiting_bytes
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             row_check archive archive_log archive_period archive_keep
@@ -424,6 +428,7 @@ impl Flags {
             ("node-grace", self.node_grace.as_ref().map(|given| format!("{given:?}"))),
             ("node-stable", self.node_stable.as_ref().map(|given| format!("{given:?}"))),
             ("status-rate", self.status_rate.map(|given| given.to_string())),
+            ("pace-tenants", self.pace_tenants.map(|given| given.to_string())),
             ("recheck-period", self.recheck_period.as_ref().map(|given| format!("{given:?}"))),
         ];
         for (key, given) in given {
@@ -438,6 +443,7 @@ impl Flags {
             node_grace,
             node_stable,
             status_rate,
+            pace_tenants: self.pace_tenants.unwrap_or(false),
             recheck_period,
             gateway: None,
         }))
@@ -620,6 +626,7 @@ mod tests {
                 with(|flags| flags.status_rate = Some(ByteSize::mib(1))),
                 "status-rate: 1.0 MiB is not allowed: only with",
             ),
+            (with(|flags| flags.pace_tenants = Some(true)), "pace-tenants: true is not allowed: only with"),
             (with(|flags| flags.listen = Some("10.0.0.1:1".into())), "cert-file: missing: 10.0.0.1:1 can be reached"),
             (with(|flags| flags.key_file = Some("k".into())), "cert-file: missing: TLS needs"),
             (with(|flags| flags.cert_file = Some("c".into())), "key-file: missing: TLS needs"),

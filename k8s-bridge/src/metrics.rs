@@ -32,7 +32,7 @@ pub struct Load {
     pub status_budget: f64,
     /// The same for the bytes of statuses.
     pub byte_budget: f64,
-    /// The same for the bytes for which Pods wait.
+    /// The same for the bytes for which Pods wait; 0 unless tenants are paced.
     pub pods_budget: f64,
 }
 

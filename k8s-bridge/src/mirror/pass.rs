@@ -44,15 +44,22 @@ pub struct Context {
     pub status_budget: Budget,
     /// The bytes of all statuses.
     pub byte_budget: ByteBudget,
-    /// The bytes of those for which Pods wait.
-    pub pods_budget: PodsBudget,
+    /// The bytes of those for which Pods wait, if tenants are paced.
+    pub pods_budget: Option<PodsBudget>,
 }
 
 impl Context {
     /// With 200 writes of each sort a second, and 400 at once. Statuses have so many bytes a second.
-    pub fn new(objects: Arc<Objects>, queues: Arc<WorkQueues>, feedback: Arc<Feedback>, status_rate: u64) -> Context {
+    pub fn new(
+        objects: Arc<Objects>,
+        queues: Arc<WorkQueues>,
+        feedback: Arc<Feedback>,
+        status_rate: u64,
+        pace_tenants: bool,
+    ) -> Context {
         let (spec_budget, status_budget) = (Budget::new(200, 400), Budget::new(200, 400));
-        let (byte_budget, pods_budget) = (ByteBudget::new(status_rate), PodsBudget::new(status_rate));
+        let byte_budget = ByteBudget::new(status_rate);
+        let pods_budget = pace_tenants.then(|| PodsBudget::new(status_rate));
         Context { objects, queues, feedback, spec_budget, status_budget, byte_budget, pods_budget }
     }
 }
@@ -67,7 +74,7 @@ impl Loaded for Context {
             spec_budget: self.spec_budget.used(now),
             status_budget: self.status_budget.used(now),
             byte_budget: self.byte_budget.used(now),
-            pods_budget: self.pods_budget.used(now),
+            pods_budget: self.pods_budget.as_ref().map_or(0.0, |budget| budget.used(now)),
         }
     }
 }
@@ -129,15 +136,15 @@ impl<M: Default> Pass<M> {
 
     /// Until when the write of a status of so many bytes has to wait. `None` if it may be sent now.
     ///
-    /// The budget in bytes holds back only what nobody waits for, and what is awaited by Pods whose Namespaces have used
-    /// up their own budget. Whoever is held back asks again with the newest status at the returned time, or earlier if
-    /// the object changes. `now` is when the status began to be made.
+    /// The budget in bytes holds back only what nobody waits for. If tenants are paced, it also holds back what is
+    /// awaited by Pods whose Namespaces have used up their own budget. Whoever is held back asks again with the newest
+    /// status at the returned time, or earlier if the object changes. `now` is when the status began to be made.
     pub fn wait_for_status(&mut self, bytes: usize, awaited: Awaited, now: Instant) -> Option<Instant> {
         let ObjectState { pace, not_before, awaited_by, .. } = &mut self.state;
-        let passes_at = match &awaited {
-            Awaited::ByNobody => None,
-            Awaited::ByPods(namespaces) => Some(self.context.pods_budget.when(now, bytes, namespaces)),
-            Awaited::ByOthers => Some(now),
+        let passes_at = match (&awaited, &self.context.pods_budget) {
+            (Awaited::ByNobody, _) => None,
+            (Awaited::ByPods(namespaces), Some(budget)) => Some(budget.when(now, bytes, namespaces)),
+            (Awaited::ByPods(_), None) | (Awaited::ByOthers, _) => Some(now),
         };
         *awaited_by = BTreeSet::new();
         if passes_at.is_some_and(|at| at <= now) {
@@ -168,8 +175,8 @@ impl<M: Default> Pass<M> {
         self.state.succeeded();
         self.state.pace.wrote(&self.context.byte_budget, bytes, began);
         let awaited_by = std::mem::take(&mut self.state.awaited_by);
-        if !awaited_by.is_empty() {
-            self.context.pods_budget.wrote(began, bytes, &awaited_by);
+        if let Some(budget) = self.context.pods_budget.as_ref().filter(|_| !awaited_by.is_empty()) {
+            budget.wrote(began, bytes, &awaited_by);
         }
         if self.key.kind == Kind::IpPool {
             let now = Instant::now();

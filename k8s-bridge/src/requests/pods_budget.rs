@@ -1,7 +1,7 @@
-//! Bounds the writes of status for which Pods wait.
+//! Bounds the writes of status for which Pods wait, if the operator asks for that.
 //!
-//! These do not wait for the budget in bytes. Without a bound of their own, whoever makes StatefulSets in a loop would
-//! have the status of a large pool written ten times a second, and fill etcd within minutes.
+//! These do not wait for the budget in bytes. Without a bound of their own, whoever makes StatefulSets in a loop has the
+//! status of a large pool written ten times a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -90,7 +90,7 @@ impl<L: Ledger> LeaderSession<L> {
         tasks.spawn(session.show_reservations(&lists));
         tasks.spawn(session.remind(&lists, options.recheck_period));
         let mut lanes = JoinSet::new();
-        for lane in session.lanes(&lists, &reconciler, options.status_rate) {
+        for lane in session.lanes(&lists, &reconciler, options) {
             match options.mode {
                 Mode::Standalone => lanes.spawn(lane.run(Standalone::new(session.ledger.clone(), findings.clone()))),
                 Mode::Antrea => lanes.spawn(lane.run(Antrea::new(session.ledger.clone()))),
@@ -121,9 +121,9 @@ impl<L: Ledger> LeaderSession<L> {
     }
 
     /// The lanes whose kinds are followed.
-    fn lanes(&self, lists: &[FirstList], reconciler: &Arc<Reconciler<L>>, status_rate: u64) -> Vec<LaneSession<L>> {
+    fn lanes(&self, lists: &[FirstList], reconciler: &Arc<Reconciler<L>>, options: &Options) -> Vec<LaneSession<L>> {
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
-        let context = Arc::new(Context::new(objects, queues, feedback, status_rate));
+        let context = Arc::new(Context::new(objects, queues, feedback, options.status_rate, options.pace_tenants));
         self.feedback.report.metrics.follow(Arc::<Context>::downgrade(&context));
         let lists_of = |lane| lists.iter().filter(move |list| Lane::of(list.kind) == lane).cloned().collect::<Vec<_>>();
         let with_lists =

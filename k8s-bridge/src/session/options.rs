@@ -19,6 +19,8 @@ pub struct Options {
     pub node_stable: Duration,
     /// How many bytes of status are written in a second, of all objects together. Within [`Options::STATUS_RATES`].
     pub status_rate: u64,
+    /// Whether each Namespace has a budget for the writes that its Pods wait for. Otherwise these are never held back.
+    pub pace_tenants: bool,
     /// How often the leader checks that the Kubernetes API still fits the mode, and looks for Warnings to repeat.
     /// Within [`Options::RECHECK_PERIODS`].
     pub recheck_period: Duration,
@@ -43,6 +45,7 @@ impl Default for Options {
             node_stable: Duration::ZERO,
             // etcd keeps 5 to 10 minutes of writes: at most 300 MiB of its usual 2 GiB.
             status_rate: 512 << 10,
+            pace_tenants: false,
             recheck_period: Duration::from_mins(1),
             gateway: None,
         }

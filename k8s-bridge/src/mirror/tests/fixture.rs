@@ -34,6 +34,7 @@ pub struct Fixture {
     pub gateway: Arc<GatewayView>,
     /// Bytes of status a second.
     pub status_rate: u64,
+    pub pace_tenants: bool,
     objects: Arc<Objects>,
     /// Made before the first entry, so that the feed reads all changes.
     term_ledger: TermLedger<InMemory>,
@@ -54,8 +55,8 @@ impl Fixture {
         let feedback = Arc::new(Feedback::new(recorder, report));
         let term_ledger = TermLedger::new(ledger.clone(), 1, CLUSTER);
         let (queues, made, status_rate) = (Arc::default(), api.made(), 512 << 10);
-        let gateway = Arc::default();
-        Fixture { api, ledger, queues, feedback, gateway, status_rate, objects, term_ledger, made, tasks }
+        let (gateway, pace_tenants) = (Arc::default(), false);
+        Fixture { api, ledger, queues, feedback, gateway, status_rate, pace_tenants, objects, term_ledger, made, tasks }
     }
 
     pub fn start(&mut self) {
@@ -77,7 +78,7 @@ impl Fixture {
         let ledger = self.term_ledger.clone();
         let feed = Feed::new(ledger.clone(), objects.clone(), queues.clone(), feedback.clone());
         let context = (objects.clone(), queues.clone(), feedback.clone());
-        let context = Arc::new(Context::new(context.0, context.1, context.2, self.status_rate));
+        let context = Arc::new(Context::new(context.0, context.1, context.2, self.status_rate, self.pace_tenants));
         self.tasks.spawn(feed.run());
         for lane in Lane::ALL {
             let strategy = Standalone::new(ledger.clone(), findings.cloned());

@@ -49,7 +49,10 @@ fn pod(set: &str, ordinal: u32, pool: usize) -> Value {
 
 /// So many pools, each with a StatefulSet `setN` whose addresses it shows.
 async fn reserved(pools: usize) -> Fixture {
-    let mut fixture = Fixture::new();
+    reserved_in(Fixture::new(), pools).await
+}
+
+async fn reserved_in(mut fixture: Fixture, pools: usize) -> Fixture {
     fixture.status_rate = RATE;
     for number in 0..pools {
         fixture.create(&format!("ippools/p{number}"), &pool(number));
@@ -150,35 +153,56 @@ async fn all_statuses_keep_to_the_budget_and_small_ones_pass_large_ones() {
     }
 }
 
-/// Somebody makes StatefulSets in a loop, and deletes them again.
-#[tokio::test(start_paused = true)]
-async fn one_namespace_cannot_fill_etcd_and_delays_itself_alone() {
-    let mut fixture = reserved(1).await;
-    let bytes = |fixture: &Fixture| fixture.feedback.report.state().status_bytes;
-    let (begin, before) = (Instant::now(), bytes(&fixture));
-    for number in 0..1_500 {
+/// Somebody in the Namespace `loop` makes ten StatefulSets a second, and deletes them again. Returns the bytes of status
+/// that are written meanwhile.
+async fn make_sets_in_a_loop(fixture: &Fixture, seconds: u64) -> u64 {
+    let before = fixture.feedback.report.state().status_bytes;
+    for number in 0..seconds * 10 {
         let name = format!("x{number}");
         fixture.ledger.apply(vec![asked(Kind::StatefulSet, &stateful_set_in("loop", &name, 1, 0))]);
         sleep(Duration::from_millis(100)).await;
         let id = StatefulSetId { namespace: "loop".into(), name: name.as_str().into() };
         fixture.ledger.apply(vec![Action::ReleaseReservation(ReleaseReservation { id, uid: name.into() })]);
     }
-    // A burst of 64 s, half of the rate, and the budget of all other writes with its burst.
-    let most = 64 * RATE + (RATE / 2 + RATE) * begin.elapsed().as_secs() + 8 * RATE;
-    let written_bytes = bytes(&fixture) - before;
-    assert!(written_bytes <= most && written_bytes > 64 * RATE, "{written_bytes} of {most}");
-    let shows = |name: &'static str| {
-        move |made: &[Made]| {
-            let newest = written(made, "ippools/p0").last().copied().cloned().unwrap_or_default();
-            let mut entries = newest["ipAddresses"].as_array().into_iter().flatten();
-            entries.any(|entry| entry["owner"]["statefulSet"]["name"] == name)
-        }
-    };
+    fixture.feedback.report.state().status_bytes - before
+}
+
+/// Makes a StatefulSet, and returns how long it takes until the pool shows its address.
+async fn time_to_show(fixture: &mut Fixture, namespace: &str, name: &str) -> Duration {
     let begin = Instant::now();
-    fixture.ledger.apply(vec![asked(Kind::StatefulSet, &stateful_set_in("other", "first", 1, 0))]);
-    fixture.requests(shows("first")).await;
-    assert!(begin.elapsed() <= Duration::from_millis(300), "{:?}", begin.elapsed());
-    fixture.ledger.apply(vec![asked(Kind::StatefulSet, &stateful_set_in("loop", "last", 1, 0))]);
-    fixture.requests(shows("last")).await;
-    assert!(begin.elapsed() <= Duration::from_secs(10), "{:?}", begin.elapsed());
+    fixture.ledger.apply(vec![asked(Kind::StatefulSet, &stateful_set_in(namespace, name, 1, 0))]);
+    let is_shown = |made: &[Made]| {
+        let newest = written(made, "ippools/p0").last().copied().cloned().unwrap_or_default();
+        let mut entries = newest["ipAddresses"].as_array().into_iter().flatten();
+        entries.any(|entry| entry["owner"]["statefulSet"]["name"] == name)
+    };
+    fixture.requests(is_shown).await;
+    begin.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_reservation_is_never_held_back() {
+    let mut fixture = reserved(1).await;
+    let written_bytes = make_sets_in_a_loop(&fixture, 60).await;
+    assert!(written_bytes > 2 * 64 * RATE, "{written_bytes} is too little to show anything");
+    for name in ["one", "two", "three"] {
+        let waited = time_to_show(&mut fixture, "loop", name).await;
+        assert!(waited <= Duration::from_millis(200), "{waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_that_is_paced_cannot_fill_etcd_and_delays_itself_alone() {
+    const SECONDS: u64 = 150;
+    let mut fixture = Fixture::new();
+    fixture.pace_tenants = true;
+    let mut fixture = reserved_in(fixture, 1).await;
+    let written_bytes = make_sets_in_a_loop(&fixture, SECONDS).await;
+    // A burst of 64 s, half of the rate, and the budget of all other writes with its burst.
+    let most = 64 * RATE + (RATE / 2 + RATE) * SECONDS + 8 * RATE;
+    assert!(written_bytes <= most && written_bytes > 64 * RATE, "{written_bytes} of {most}");
+    let waited = time_to_show(&mut fixture, "other", "first").await;
+    assert!(waited <= Duration::from_millis(300), "{waited:?}");
+    let waited = time_to_show(&mut fixture, "loop", "last").await;
+    assert!(waited <= Duration::from_secs(10), "{waited:?}");
 }
