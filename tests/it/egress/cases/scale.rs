@@ -10,7 +10,7 @@ use crate::egress::lab::Lab;
 use crate::egress::lab::cut::Cut;
 use crate::egress::lab::flows::Flows;
 use crate::egress::lab::frame::Content;
-use crate::egress::lab::host::{Host, NODES, V4, mac};
+use crate::egress::lab::host::{Host, NODES, PARTNER, V4, mac};
 use crate::egress::lab::route::Route;
 use crate::egress::lab::wait::until;
 use crate::faults::long;
@@ -18,8 +18,6 @@ use crate::kubernetes::harness::Kind;
 
 /// The namespace that has the addresses of all these Pods.
 const PODS: Host = Host::Pod(2, 'b');
-/// How many addresses three Nodes can carry (R11.2).
-const ROOM_OF_THREE: usize = 3 * 255;
 
 /// An Egress and its Pod, which have the same name.
 struct Pair {
@@ -37,7 +35,9 @@ impl Pair {
 }
 
 pub fn many_egresses_rest_and_fail_over(lab: &mut Lab) {
-    let count = if long() { 1000 } else { 40 };
+    // No Node carries more than 255 addresses (R11.2), so four Nodes have room for all and three have not.
+    let (count, capacity) = if long() { (1000, 255) } else { (40, 11) };
+    lab.objects.set_capacities(Some(capacity));
     let pairs: Vec<Pair> = (1..=count).map(Pair::new).collect();
     lab.objects.create_pool("many", "10.88.204.1", "10.88.207.254", None);
     let mut made = 0;
@@ -54,35 +54,53 @@ pub fn many_egresses_rest_and_fail_over(lab: &mut Lab) {
     }
     println!("{count} Egresses at rest take of one core: {}", load_at_rest(lab));
 
-    let carriers = lab.replicas.carriers();
-    let carried = |node: &u8| carriers.values().filter(|it| *it == node).count();
-    let victim = [1, 3, 4].into_iter().max_by_key(carried).expect("there are three");
-    let (moving, staying): (Vec<&Pair>, Vec<&Pair>) = pairs.iter().partition(|it| carriers[&it.source] == victim);
-    // The other Nodes make room, so that the victim's whole share of all Egresses moves.
-    let left = pairs.len().min(ROOM_OF_THREE);
-    for pair in &staying[..pairs.len() - left] {
+    let room = 3 * capacity;
+    let (victim, lost, staying) = fullest_node(lab, &pairs);
+    let moving = room - staying.len();
+    let took = fail_over(lab, victim, &lost, moving);
+    println!("a Node with {} of {count} addresses was lost, and {moving} had room: {took:.2?}", lost.len());
+
+    let (victim, lost, staying) = fullest_node(lab, &pairs);
+    for pair in &staying[..pairs.len() - room] {
         lab.objects.delete(Kind::Egress, &pair.name);
     }
-    until("there is room", || lab.replicas.carriers().len(), |realised| *realised == left);
-    let took = fail_over(lab, victim, &moving);
-    println!("a Node with {} of {left} addresses was lost, and the last flowed again after {took:.2?}", moving.len());
+    until("there is room", || lab.replicas.carriers().len(), |realised| *realised == room);
+    let took = fail_over(lab, victim, &lost, lost.len());
+    println!("a Node with {} of {room} addresses was lost, and all had room: {took:.2?}", lost.len());
 }
 
-fn fail_over(lab: &mut Lab, victim: u8, moving: &[&Pair]) -> Duration {
-    let route = Route::new(PODS, Host::Outside, V4);
-    let routes: Vec<Route> = moving.iter().map(|it| Route { binds: it.pod, ..route }).collect();
-    let sources: Vec<IpAddr> = moving.iter().map(|it| it.source).collect();
+/// Among the Nodes without these Pods, the one that carries most. Also returns its pairs, and the others.
+fn fullest_node<'a>(lab: &Lab, pairs: &'a [Pair]) -> (u8, Vec<&'a Pair>, Vec<&'a Pair>) {
+    let carriers = until("all are realised", || lab.replicas.carriers(), |realised| realised.len() == pairs.len());
+    let carried = |node: &u8| carriers.values().filter(|it| *it == node).count();
+    let node = [1, 3, 4].into_iter().max_by_key(carried).expect("there are three");
+    let (its, others) = pairs.iter().partition(|it| carriers[&it.source] == node);
+    (node, its, others)
+}
+
+/// Loses a Node, and returns how long it takes until `moving` of its addresses flow again. The rest have no room, and
+/// wait until the Node is back.
+fn fail_over(lab: &mut Lab, victim: u8, lost: &[&Pair], moving: usize) -> Duration {
+    let route = Route::to(PODS, Host::Outside, PARTNER[V4]);
+    let routes: Vec<Route> = lost.iter().map(|it| Route { binds: it.pod, ..route }).collect();
+    let sources: Vec<IpAddr> = lost.iter().map(|it| it.source).collect();
     let flows = Flows::start(&routes, Duration::from_millis(100));
     until("each Pod has its source", || flows.sources(), |seen| *seen == sources);
     let began = SystemTime::now();
-    Cut::off_the_lan(victim);
+    let cut = Cut::off_the_lan(victim);
     lab.agent(victim).kill();
+    let firsts = || {
+        let mut firsts = BTreeMap::new();
+        for frame in lab.witness.since(began).iter().filter(|it| it.content == Content::Udp && it.mac != mac(victim)) {
+            firsts.entry(frame.source).or_insert(frame.at);
+        }
+        firsts
+    };
+    let firsts = until("the addresses that have room flow again", firsts, |firsts| firsts.len() == moving);
+    cut.mend();
+    lab.revive();
     flows.expect_answers();
     assert_eq!(flows.sources(), sources);
-    let mut firsts = BTreeMap::new();
-    for frame in lab.witness.since(began).iter().filter(|it| it.content == Content::Udp && it.mac != mac(victim)) {
-        firsts.entry(frame.source).or_insert(frame.at);
-    }
     firsts.into_values().max().expect("some have moved").duration_since(began).unwrap_or_default()
 }
 

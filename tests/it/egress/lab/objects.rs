@@ -62,6 +62,7 @@ impl Objects {
             }
         }
         self.confine(&POOLS, None);
+        self.set_capacities(None);
         for node in NODES {
             self.patch(Kind::Node, &Host::Node(node).to_string(), &json!({"spec": {"unschedulable": null}}));
         }
@@ -114,6 +115,14 @@ impl Objects {
         let labels = node.map(|node| json!({"kubernetes.io/hostname": node}));
         for pool in pools {
             self.patch(Kind::ExternalIpPool, pool, &json!({"spec": {"nodeSelector": {"matchLabels": labels}}}));
+        }
+    }
+
+    /// Lets each Node carry so many addresses, or as many as is the default.
+    pub fn set_capacities(&self, capacity: Option<usize>) {
+        let annotations = json!({"node.antrea.io/max-egress-ips": capacity.map(|it| it.to_string())});
+        for node in NODES {
+            self.patch(Kind::Node, &Host::Node(node).to_string(), &json!({"metadata": {"annotations": annotations}}));
         }
     }
 
