@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use holdfast_api::v1::{AgentId, AttachRequest, Attachment, ListAttachmentsRequest, Sandbox, SandboxId};
 use holdfast_api::{Access, Client};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::egress::an_egress_address_outlasts_a_drain_and_a_power_cut;
 use super::nodes::{Cluster, NODES};
@@ -112,9 +112,9 @@ fn reaches(cluster: &Cluster, node: usize, address: &str) -> bool {
     cluster.on(node, &format!("LC_ALL=C timeout 5 bash -c '< /dev/tcp/{address}/9'")).err.contains("refused")
 }
 
-/// Has the next Pod of a new StatefulSet run on this Node.
-fn retarget(cluster: &Cluster, set: &str, pools: &str, node: &str) {
-    cluster.apply(&[set_of(1, &pod(set, pools, node))]);
+/// Gives a new StatefulSet another template for its next Pod.
+fn retarget(cluster: &Cluster, set: &str, template: &Value) {
+    cluster.apply(&[set_of(1, template)]);
     cluster.kube(&format!("wait --for=jsonpath={{.status.observedGeneration}}=2 --timeout=60s statefulset/{set}"));
 }
 
@@ -185,20 +185,28 @@ async fn a_pod_that_moves_is_announced(replicas: &mut Replicas) {
         let known = run(Command::new("ip").args(["-json", "neighbour", "show", address])).json();
         known[0]["lladdr"].as_str().expect("the neighbour is known").to_owned()
     };
-    cluster.apply(&[set_of(1, &pod("mover", "lan,six", "node1"))]);
-    let former = replicas.started("mover-0").await;
-    until("the Pod answers", async || former.addresses.iter().all(|address| is_reachable(address))).await;
-    let former_mac = mac(&former.addresses[0]);
-    retarget(cluster, "mover", "lan,six", "node2");
-    cluster.kube("delete pod mover-0");
-    assert_eq!(cluster.running("mover-0").await, former.addresses);
-    for address in &former.addresses {
-        assert_ne!(mac(address), former_mac, "the peer knows where {address} is before it asks");
-        assert!(is_reachable(address));
+    // The usual network has `holdfast-announce` behind the bridge plugin. That of macvlan does without.
+    for (set, networks) in [("mover", None), ("alone", Some("macvlan"))] {
+        let on = |node| {
+            let pod = pod(set, "lan,six", node);
+            if let Some(networks) = networks { cluster.in_networks(networks, pod) } else { pod }
+        };
+        let name = format!("{set}-0");
+        cluster.apply(&[set_of(1, &on("node1"))]);
+        let former = replicas.started(&name).await;
+        until("the Pod answers", async || former.addresses.iter().all(|address| is_reachable(address))).await;
+        let former_mac = mac(&former.addresses[0]);
+        retarget(cluster, set, &on("node2"));
+        cluster.kube(&format!("delete pod {name}"));
+        assert_eq!(cluster.running(&name).await, former.addresses);
+        for address in &former.addresses {
+            assert_ne!(mac(address), former_mac, "the peer knows where {address} is before it asks");
+            assert!(is_reachable(address));
+        }
+        let history = replicas.holdfast(&format!("history {}", former.addresses[0])).expect(0).out;
+        println!("{history}");
+        assert!(["node1", "node2", &name, &former.container[..12]].iter().all(|it| history.contains(it)));
     }
-    let history = replicas.holdfast(&format!("history {}", former.addresses[0])).expect(0).out;
-    println!("{history}");
-    assert!(["node1", "node2", "mover-0", &former.container[..12]].iter().all(|it| history.contains(it)));
 }
 
 async fn restarts_of_sandbox_kubelet_and_containerd_change_no_address(replicas: &mut Replicas) {
@@ -262,7 +270,7 @@ async fn forced(replicas: &Replicas, set: &str, keep_alive: &str) -> Attachment 
     let (cluster, name) = (&replicas.cluster, &format!("{set}-0"));
     cluster.apply(&[set_of(1, &pod(set, "lan", "node3"))]);
     let former = replicas.started(name).await;
-    retarget(cluster, set, "lan", "node1");
+    retarget(cluster, set, &pod(set, "lan", "node1"));
     cluster.on(3, &keep_alive.replace("SANDBOX", &former.container)).expect(0);
     cluster.kube(&format!("delete pod {name} --force"));
     replicas.says(name, &["still in use", &former.pod_uid, "holdfast node fence node3"]).await;
