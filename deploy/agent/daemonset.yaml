@@ -107,7 +107,8 @@ spec:
               drop: [ALL]
           resources:
             requests:
-              cpu: 10m
+              # Pods and leases wait for the agent, also on a Node whose CPUs are busy.
+              cpu: 100m
               memory: 32Mi
           volumeMounts:
             - name: access
