@@ -97,10 +97,14 @@ fn spread(mut times: Vec<Duration>) -> String {
     format!("p50 {:.1?}, p99 {:.1?}", percentile(&mut times, 50), percentile(&mut times, 99))
 }
 
-/// The times that `timed` has noted of a command since it was last asked.
-fn timed(cluster: &Cluster, command: &str) -> Vec<Duration> {
-    let noted = cluster.on(1, &format!("cat /run/times.{command}; rm /run/times.*")).expect(0).out;
-    noted.lines().map(|micros| Duration::from_micros(micros.parse().expect("a number"))).collect()
+/// The times that `timed` has noted of a command since it was last asked, and those of a program that does nothing.
+fn timed(cluster: &Cluster, command: &str) -> String {
+    let [plugin, nothing] = [command, "true"].map(|what| {
+        let noted = cluster.on(1, &format!("cat /run/times.{what}")).expect(0).out;
+        spread(noted.lines().map(|micros| Duration::from_micros(micros.parse().expect("a number"))).collect())
+    });
+    cluster.on(1, "rm /run/times.*").expect(0);
+    format!("{plugin} (/bin/true: {nothing})")
 }
 
 /// One call after the other, on a Node that does nothing else. Each ADD is of another sandbox of one Pod.
@@ -118,7 +122,7 @@ async fn time_calls(cluster: &Cluster) {
                 for id in {{1..200}}; do CNI_CONTAINERID=$id /opt/cni/bin/timed <<< '{config}'; done"
             );
             cluster.on(1, &calls).expect(0);
-            println!("start and {command} of {plugin}: {}", spread(timed(cluster, command)));
+            println!("start and {command} of {plugin}: {}", timed(cluster, command));
         }
     }
     cluster.kube("delete pod/quiet");
@@ -136,17 +140,21 @@ async fn compare(cluster: &Cluster, options: &Options) {
     let mut totals = [const { Vec::new() }; 3];
     for _ in 0..options.runs {
         for ((plugin, ipam), totals) in plugins.iter().zip(&mut totals) {
-            totals.push(start_pods(cluster, plugin, ipam.clone(), options.pods).await);
+            totals.push(start_pods(cluster, plugin, ipam.clone(), options.pods, "Parallel").await);
         }
     }
     let medians = totals.map(|mut totals| percentile(&mut totals, 50));
     for ((plugin, _), median) in plugins.iter().zip(medians) {
         println!("median of {plugin}: {median:.1?}, {:.2} × host-local", median.div_duration_f64(medians[0]));
     }
+    println!("one Pod after the other:");
+    for (plugin, ipam) in plugins {
+        start_pods(cluster, plugin, ipam, options.pods / 3, "OrderedReady").await;
+    }
 }
 
 /// Returns how long it took until all were running.
-async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usize) -> Duration {
+async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usize, policy: &str) -> Duration {
     ipam["type"] = "whereabouts".into();
     let bridge = json!({"type": "bridge", "bridge": "pods", "ipam": ipam});
     let announce = (plugin == "holdfast-ipam").then(|| json!({"type": "holdfast-announce"}));
@@ -159,8 +167,11 @@ async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usiz
     if plugin != "holdfast-ipam" {
         template["metadata"]["annotations"] = json!({});
     }
+    cluster.on(1, "rm -f /run/times.*").expect(0);
+    let mut set = set_of(pods, &template);
+    set["spec"]["podManagementPolicy"] = policy.into();
     let began = Instant::now();
-    cluster.apply(&[set_of(pods, &template)]);
+    cluster.apply(&[set]);
     cluster.kube(&format!("wait --for=jsonpath={{.status.readyReplicas}}={pods} --timeout=600s statefulset/web"));
     let took = began.elapsed();
     let mut addresses = Vec::new();
@@ -169,7 +180,7 @@ async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usiz
             .push(cluster.running(&format!("web-{ordinal}")).await[0].parse::<Ipv4Addr>().expect("IPv4").to_bits());
     }
     let in_order = (addresses[0]..).zip(&addresses).filter(|(expected, address)| expected == *address).count();
-    let adds = spread(timed(cluster, "ADD"));
+    let adds = timed(cluster, "ADD");
     println!("{plugin:13} all Running after {took:.1?}; ADD {adds}; {in_order} of {pods} at base + ordinal");
     cluster.kube("delete statefulset/web --cascade=foreground");
     // The kubelet removes sandboxes once a minute, with another DEL. That must not fall into the next plugin's time.
