@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::Parser;
-use kube::api::{DeleteParams, DynamicObject};
+use kube::api::{DeleteParams, DynamicObject, ListParams};
 use kube::runtime::wait::await_condition;
 use serde_json::Value;
+use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 #[path = "../tests/it/fixtures/mod.rs"]
@@ -104,7 +105,7 @@ async fn main() {
         let before = Sample::take(&harness);
         let api = harness.api.clone();
         let reserving = tokio::spawn(reserve(api, namespace.clone(), Duration::from_secs(options.seconds)));
-        let (peak, deleted) = change_pods(&harness, &namespace, &options).await;
+        let Changed { peak, deleted, missing } = change_pods(&harness, &namespace, &options).await;
         let after = Sample::take(&harness);
         let mut waits = reserving.await.expect("it ends");
         waits.sort_unstable();
@@ -119,7 +120,8 @@ async fn main() {
             change(before.api_server, after.api_server),
             format!("{} ms, {} ms", waits[waits.len() / 2].as_millis(), waits[waits.len() - 1].as_millis()),
         );
-        println!("({deleted} of {} Pods were deleted in time.)", options.seconds * u64::from(options.changes) / 2);
+        let asked = options.seconds * u64::from(options.changes) / 2;
+        println!("({deleted} of {asked} Pods were deleted in time, and {missing} were not made anew by the end.)");
         if harness.leader_sessions() != sessions {
             println!("(Another leader session began meanwhile, which counts the bridge's bytes from 0.)");
         }
@@ -150,27 +152,41 @@ async fn fill(harness: &Harness, namespace: &str, addresses: u32) {
     }
 }
 
-/// Deletes Pods of each StatefulSet in turn. Returns the most bytes that etcd had in use, and how many Pods went.
-async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> (u64, u64) {
+/// What came of changing Pods.
+struct Changed {
+    /// The most bytes that etcd had in use.
+    peak: u64,
+    /// How many Pods went.
+    deleted: usize,
+    /// How many of them had no successor in the end.
+    missing: usize,
+}
+
+/// Deletes Pods of each StatefulSet in turn. No deletion waits for another, so a slow server does not lower the rate.
+async fn change_pods(harness: &Harness, namespace: &str, options: &Options) -> Changed {
     let end = Instant::now() + Duration::from_secs(options.seconds);
     // Each deletion leads to another Pod.
-    let mut deletions = interval(Duration::from_secs(2) / options.changes.max(1));
-    deletions.set_missed_tick_behavior(MissedTickBehavior::Burst);
+    let mut ticks = interval(Duration::from_secs(2) / options.changes.max(1));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let (mut peak, mut sampled) = (0, Instant::now());
-    let (pods, mut deleted) = (harness.api.of(Kind::Pod, namespace), 0);
+    let (pods, mut deletions) = (harness.api.of(Kind::Pod, namespace), JoinSet::new());
     for number in 0.. {
-        deletions.tick().await;
+        ticks.tick().await;
         if Instant::now() >= end {
             break;
         }
-        let pod = format!("set-{}-{}", number % POOLS, number / POOLS % options.addresses);
-        deleted += u64::from(pods.delete(&pod, &DeleteParams::default()).await.is_ok());
+        let (pods, pod) = (pods.clone(), format!("set-{}-{}", number % POOLS, number / POOLS % options.addresses));
+        deletions
+            .spawn(async move { pods.delete(&pod, &DeleteParams::default()).await.is_ok() && Instant::now() < end });
         if sampled.elapsed() > Duration::from_secs(1) {
             sampled = Instant::now();
             peak = peak.max(harness.control_plane().etcd_in_use());
         }
     }
-    (peak, deleted)
+    let deleted = deletions.join_all().await.into_iter().filter(|in_time| *in_time).count();
+    let listed = pods.list_metadata(&ListParams::default()).await.expect("the API server answers");
+    let there = listed.iter().filter(|pod| pod.metadata.name.as_ref().is_some_and(|name| name.starts_with("set-")));
+    Changed { peak, deleted, missing: (POOLS * options.addresses) as usize - there.count() }
 }
 
 /// Creates a StatefulSet now and then. Returns how long each took until its pool showed its address. One that
