@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::disk::{Death, Steps, Trouble};
+use crate::host::address;
 use crate::network::Link;
 use crate::schedule::Schedule;
 use crate::workload::Fate;
@@ -244,6 +245,41 @@ fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
         if schedule.term() != term {
             return Err(format!("the term is {}, which was {term}", schedule.term()));
         }
+        schedule.check()
+    });
+}
+
+/// The caller of a promotion gives up between its two steps, and asks again. Once that is answered, the group needs none
+/// of its former two voters any more.
+#[test]
+fn a_repeated_promotion_is_complete_when_it_is_answered() {
+    crate::run(4, |schedule: &mut Schedule| {
+        let (leader, follower) = schedule.formed()?;
+        let (name, third) = (schedule.name(follower), 3 - leader - follower);
+        schedule.lose(follower);
+        schedule.set_all_links(leader, Link { latency: Duration::from_millis(20), ..Link::default() });
+        schedule.pass(Duration::from_secs(5))?;
+        schedule.run_on(leader, move |node| async move {
+            let soon = || Instant::now() + Duration::from_secs(5);
+            let votes = async {
+                while !node.members().await.iter().any(|member| member.id.name == name && member.voter) {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            };
+            let promoted = async {
+                node.remove(&name, soon()).await?;
+                node.add_learner(&name, &address(&name), soon()).await?;
+                tokio::select! {
+                    promoted = node.promote(&name, soon()) => promoted?,
+                    () = votes => {}
+                }
+                node.promote(&name, soon()).await
+            };
+            promoted.await.map_err(|error| error.to_string())
+        })?;
+        schedule.lose(third);
+        schedule.replace(third);
+        schedule.recover()?;
         schedule.check()
     });
 }

@@ -21,14 +21,14 @@ use crate::peer::{Inviter, wire};
 use crate::survey::Survey;
 use crate::types::{Member, NodeId, Raft};
 
-/// How long a change waits before it looks again whether the one before it is complete.
+/// How long a change waits before it looks again whether the one before it is committed.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// The pause before a replica that could not be reached is asked once more.
 const RECONNECT: Duration = Duration::from_millis(250);
 /// How long a member may take to answer, and to get what the log has when it is asked.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Changes the members, as leader. Every change may be repeated, and a repeated one completes what the first left half
+/// Changes the members, as leader. Every change may be repeated. Each one first completes what an earlier one left half
 /// done.
 pub(crate) struct MemberChanger {
     pub(crate) node: NodeId,
@@ -74,7 +74,7 @@ impl Standing {
     }
 }
 
-/// The right to change the members. There is one change at a time.
+/// The right to change the members. There is one change at a time, and it begins with one committed set of voters.
 type Turn<'a> = MutexGuard<'a, ()>;
 
 impl MemberChanger {
@@ -106,7 +106,7 @@ impl MemberChanger {
             Standing::Current => {}
             other => return refused(format!("{}: promote it when it has caught up", other.of(name))),
         }
-        let mut voters = self.members.next_voters();
+        let mut voters = self.members.voters();
         voters.insert(node);
         self.check_quorum(&voters, deadline).await?;
         self.make(&turn, ChangeMembers::AddVoterIds([node].into()), deadline).await
@@ -119,7 +119,7 @@ impl MemberChanger {
         if !voter {
             return self.make(&turn, ChangeMembers::RemoveNodes([node].into()), deadline).await.map(|()| Made::Done);
         }
-        let mut voters = self.members.next_voters();
+        let mut voters = self.members.voters();
         voters.remove(&node);
         if voters.is_empty() {
             return refused(format!("{name} is the only voter"));
@@ -178,7 +178,7 @@ impl MemberChanger {
         if others.is_empty() {
             return Err(MemberError::NothingToReplace { name: name.to_owned() });
         }
-        let voters = self.members.next_voters();
+        let voters = self.members.voters();
         if !voters.is_disjoint(&others) {
             let voters: BTreeSet<NodeId> = voters.difference(&others).copied().chain([node]).collect();
             self.check_quorum(&voters, deadline).await?;
@@ -304,32 +304,58 @@ impl MemberChanger {
         }
     }
 
-    /// Waits until no other change is being made.
+    /// Waits until no other change is being made, and completes one that was left half done.
+    ///
+    /// Without that, a repeated change would find its result among the members and call it done, while the group still
+    /// needs a quorum of its former voters. The next loss of a replica could then stop the group for good.
     async fn turn(&self, deadline: Instant) -> Result<Turn<'_>, MemberError> {
         let turn = tokio::time::timeout_at(deadline.into(), self.changing.lock()).await;
-        turn.or_else(|_| late("another change of the members is not complete"))
+        let turn = turn.or_else(|_| late("another change of the members is not complete"))?;
+        self.complete(&turn, deadline).await?;
+        Ok(turn)
     }
 
-    /// Commits a change. One that an earlier leader left half done is completed first.
+    /// Brings the members to one committed set of voters. A change of voters has two steps, and between them its leader
+    /// may fail or its caller may give up.
+    async fn complete(&self, turn: &Turn<'_>, deadline: Instant) -> Result<(), MemberError> {
+        let voter_sets = tokio::time::timeout_at(deadline.into(), self.committed_voter_sets()).await;
+        let voter_sets = voter_sets.or_else(|_| late("an earlier change of the members is not committed yet"))??;
+        let [_, wanted] = voter_sets.as_slice() else { return Ok(()) };
+        if !wanted.contains(&self.node) {
+            // A leader does not remove itself, so that it can learn from the others that it was removed.
+            self.transfer.run(None, deadline).await?;
+            return late("leadership was transferred");
+        }
+        self.make(turn, ChangeMembers::ReplaceAllVoters(wanted.clone()), deadline).await
+    }
+
+    /// Waits until the last change of the members in the log is committed, and returns its sets of voters.
+    async fn committed_voter_sets(&self) -> Result<Vec<BTreeSet<NodeId>>, MemberError> {
+        loop {
+            let committed = self.raft.with_raft_state(|state| {
+                let (last, committed) = (state.membership_state.effective(), state.membership_state.committed());
+                (last.log_id() == committed.log_id()).then(|| last.membership().get_joint_config().clone())
+            });
+            match committed.await {
+                Ok(Some(voter_sets)) => return Ok(voter_sets),
+                Ok(None) => tokio::time::sleep(LOOK_AGAIN).await,
+                Err(stopped) => return late(stopped.to_string()),
+            }
+        }
+    }
+
+    /// Commits a change.
     async fn make(
         &self,
         _: &Turn<'_>,
         change: ChangeMembers<NodeId, Member>,
         deadline: Instant,
     ) -> Result<(), MemberError> {
-        let made = async {
-            loop {
-                match self.raft.change_membership(change.clone(), false).await {
-                    // Waiting for the metrics would not do: each attempt changes them.
-                    Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                        ChangeMembershipError::InProgress(_),
-                    ))) => tokio::time::sleep(LOOK_AGAIN).await,
-                    Err(error) => return failed(&error),
-                    Ok(_) => return Ok(()),
-                }
-            }
-        };
-        tokio::time::timeout_at(deadline.into(), made).await.unwrap_or_else(|_| late("the change is not committed yet"))
+        match tokio::time::timeout_at(deadline.into(), self.raft.change_membership(change, false)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) => failed(&error),
+            Err(_) => late("the change is not committed yet"),
+        }
     }
 
     /// Tells the group where its leader is, if that was started at another address and elected before an operator told
@@ -350,21 +376,12 @@ impl MemberChanger {
         }
     }
 
-    /// Completes a change of voters that was left half done. Such a change has two steps, and between them its leader
-    /// may fail or its caller may give up.
+    /// Completes a change of voters that was left half done, if nobody is at it.
     pub(crate) async fn complete_change(&self, deadline: Instant) {
-        let Ok(_turn) = self.changing.try_lock() else { return };
-        let voter_sets = self.members.voter_sets();
-        let [_, wanted] = voter_sets.as_slice() else { return };
-        if !wanted.contains(&self.node) {
-            // A leader does not remove itself, so that it can learn from the others that it was removed.
-            if let Err(error) = self.transfer.run(None, deadline).await {
-                tracing::debug!(%error, "this replica is to leave the group, and still leads");
-            }
-            return;
-        }
-        let completed = self.raft.change_membership(wanted.clone(), false);
-        if let Ok(Err(error)) = tokio::time::timeout_at(deadline.into(), completed).await {
+        let Ok(turn) = self.changing.try_lock() else { return };
+        if self.members.voter_sets().len() > 1
+            && let Err(error) = self.complete(&turn, deadline).await
+        {
             tracing::debug!(%error, "a change of voters is still half done");
         }
     }
@@ -381,6 +398,9 @@ fn patience(deadline: Instant) -> Duration {
 
 fn failed<T>(error: &RaftError<NodeId, ClientWriteError<NodeId, Member>>) -> Result<T, MemberError> {
     match error {
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
+            late("an earlier change of the members is not committed yet")
+        }
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => refused(error.to_string()),
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => late("this replica no longer leads"),
         RaftError::Fatal(error) => late(error.to_string()),
