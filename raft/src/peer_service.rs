@@ -201,7 +201,8 @@ impl pb::peer_server::Peer for PeerService {
         // The snapshot gets its final name before openraft is given it, because openraft purges the log before it has
         // installed the snapshot (see `StateMachine::install_snapshot`). Keeping it is right even if its leader is
         // deposed: it holds committed entries only.
-        let kept = replica.snapshots.keep(&file, &meta);
+        let applied = replica.applied.borrow().index();
+        let kept = replica.snapshots.keep(&file, &meta, applied);
         let file = kept.map_err(|error| Status::internal(error.to_string()))?;
         // There is nothing left to remove under the former name.
         drop(part);

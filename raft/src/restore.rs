@@ -22,6 +22,9 @@ use crate::snapshot::{SnapshotDir, meta_of, verify};
 use crate::state_machine::StateMachine;
 use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
 
+/// For `SnapshotDir::keep`: no leader sends snapshots during a restore, so none waits to be installed.
+const NOTHING_WAITS: Option<u64> = Some(u64::MAX);
+
 /// What a restore from a snapshot writes to a data directory.
 const WRITTEN: [&str; 7] = ["identity", "group", "former", "log", "log-used", "ledger", "snapshots"];
 
@@ -92,7 +95,7 @@ impl Remains {
         std::fs::copy(file, &part.path).map_err(Error::io("copy", file))?;
         let copied = std::fs::File::open(&part.path).and_then(|copy| copy.sync_all());
         copied.map_err(Error::io("sync", &part.path))?;
-        snapshots.keep(&part, &meta)?;
+        snapshots.keep(&part, &meta, NOTHING_WAITS)?;
         Remains::read(data_dir, name, address, lock)
     }
 
@@ -172,7 +175,7 @@ impl Remains {
         let position = position.encode().map_err(|error| Error::Store(error.to_string()))?;
         let part = self.snapshots.new_part();
         let info = self.store.write_restored(&part.path, &position, raise).map_err(failed)?;
-        let file = self.snapshots.keep(&part, &meta_of(&info)?)?;
+        let file = self.snapshots.keep(&part, &meta_of(&info)?, NOTHING_WAITS)?;
         self.store.install(&file.path).map(drop).map_err(failed)
     }
 

@@ -31,7 +31,7 @@ impl SnapshotBuilder {
             match self.store.begin_snapshot().write_to(&part.path) {
                 Ok(info) => {
                     let meta = meta_of(&info)?;
-                    let file = self.snapshots.keep(&part, &meta)?;
+                    let file = self.snapshots.keep(&part, &meta, meta.last_log_id.map(|id| id.index))?;
                     tracing::info!(snapshot = meta.snapshot_id, "took a snapshot");
                     self.telemetry.metrics.snapshot_take.observe(began.elapsed().as_secs_f64());
                     return Ok((meta, file));

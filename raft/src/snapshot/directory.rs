@@ -71,7 +71,15 @@ impl SnapshotDir {
 
     /// Gives a whole and synced file its final name. Removes the oldest snapshots if there are too many, and all broken
     /// ones but the newest. The file becomes the newest snapshot unless that one has more entries.
-    pub(crate) fn keep(&self, part: &SnapshotFile, meta: &SnapshotMeta) -> Result<SnapshotFile, Error> {
+    ///
+    /// `applied` is the last index that the ledger has applied. A snapshot beyond it is never removed, because it may be
+    /// waiting to be installed. A former leader and a new one can each send one at the same time.
+    pub(crate) fn keep(
+        &self,
+        part: &SnapshotFile,
+        meta: &SnapshotMeta,
+        applied: Option<u64>,
+    ) -> Result<SnapshotFile, Error> {
         let path = self.dir.join(format!("{}.{WHOLE}", meta.snapshot_id));
         let mut newest = self.lock();
         std::fs::rename(&part.path, &path).map_err(Error::io("rename", &part.path))?;
@@ -81,7 +89,8 @@ impl SnapshotDir {
             *newest = Some((meta.clone(), file.clone()));
         }
         let (whole, broken) = (self.with_extension(WHOLE)?, self.with_extension(BROKEN)?);
-        let too_many = whole.iter().rev().skip(self.keep).chain(broken.iter().rev().skip(1));
+        let superseded = whole.iter().rev().skip(self.keep).filter(|old| index_of(old) <= applied);
+        let too_many = superseded.chain(broken.iter().rev().skip(1));
         for old in too_many.filter(|old| **old != file.path) {
             std::fs::remove_file(old).map_err(Error::io("remove", old))?;
         }
@@ -92,8 +101,7 @@ impl SnapshotDir {
     /// from there on.
     pub(crate) fn oldest_index(&self) -> Option<u64> {
         let whole = self.with_extension(WHOLE).ok().filter(|whole| whole.len() > 1)?;
-        let name = whole.first()?.file_stem()?.to_str()?;
-        name.split('-').next()?.parse().ok()
+        index_of(whole.first()?)
     }
 
     /// The files with this extension, the oldest first.
@@ -145,6 +153,11 @@ pub(crate) fn meta_of(info: &SnapshotInfo) -> Result<SnapshotMeta, Error> {
     })
 }
 
+/// The last index in a snapshot, by the name of its file.
+fn index_of(path: &Path) -> Option<u64> {
+    path.file_stem()?.to_str()?.split('-').next()?.parse().ok()
+}
+
 fn list(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let items = std::fs::read_dir(dir).map_err(Error::io("list", dir))?;
     let mut files = Vec::new();
@@ -153,4 +166,35 @@ fn list(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     }
     files.sort();
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+    use crate::types::LogId;
+
+    #[test]
+    fn a_snapshot_stays_until_the_ledger_has_reached_it() {
+        let root = tempfile::tempdir().expect("a directory");
+        let snapshots = SnapshotDir::open(root.path(), 1).expect("it opens");
+        let keep = |index: u64, applied| {
+            let part = snapshots.new_part();
+            std::fs::write(&part.path, b"").expect("it is written");
+            let meta = SnapshotMeta {
+                last_log_id: Some(LogId::new(CommittedLeaderId::new(1, 1), index)),
+                snapshot_id: format!("{index:020}-{:010}", 1),
+                ..SnapshotMeta::default()
+            };
+            snapshots.keep(&part, &meta, applied).expect("it is kept");
+            let files = snapshots.with_extension(WHOLE).expect("they are listed");
+            files.iter().filter_map(|file| index_of(file)).collect::<Vec<_>>()
+        };
+        assert_eq!(keep(10, Some(10)), [10]);
+        assert_eq!(keep(43, Some(12)), [43]);
+        assert_eq!(keep(45, Some(12)), [43, 45], "43 was received and is not installed yet");
+        assert_eq!(keep(12, Some(12)), [12, 43, 45], "nor does a snapshot of its own remove it");
+        assert_eq!(keep(50, Some(50)), [50]);
+    }
 }
