@@ -21,7 +21,7 @@ use holdfast_statemachine::{Change, Command, Rejection, Revision, StoreError};
 use opentelemetry::KeyValue;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::JoinError;
 use tracing::warn;
 
 use crate::failure::Failure;
@@ -36,6 +36,9 @@ const HOLDERS: usize = 8;
 /// The threads of a bridge. There are more than most machines have cores, because making the status of a large pool keeps
 /// a thread for a tenth of a second, and a lost Node must not wait for that. So the kernel shares the cores among them.
 const THREADS: usize = 8;
+
+/// The longest time for which none of these threads looks at the network and the timers.
+const UNATTENDED_MAX: Duration = Duration::from_millis(20);
 
 /// A bridge that is ready to run.
 pub struct Bridge {
@@ -80,7 +83,7 @@ impl Bridge {
     /// adopted what it says.
     pub async fn run(self, node: Node) -> Unfit {
         let Bridge { threads, client, options, report, pods, .. } = self;
-        match threads.spawn(session::run(Here(node), client, options, report, pods)).await {
+        match threads.run(session::run(Here(node), client, options, report, pods)).await {
             Ok(unfit) => unfit,
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
@@ -96,9 +99,21 @@ impl Threads {
         Ok(Threads(Some(runtime)))
     }
 
-    /// Runs a future until it ends, or until the threads are dropped.
-    fn spawn<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        self.0.as_ref().expect("only dropping takes it").spawn(future)
+    /// Runs a future on these threads until it ends, or until they are dropped.
+    ///
+    /// In tokio 1.54 the thread that waited for the network runs the task that it wakes, and no other thread takes its
+    /// place meanwhile (`Builder::enable_eager_driver_handoff` would change that, and is unstable). One long computation
+    /// would thus hold up all watches, although the other threads are idle. An empty task from outside wakes one of them,
+    /// which then takes that place.
+    async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Result<T, JoinError> {
+        let runtime = self.0.as_ref().expect("only dropping takes it");
+        let mut running = runtime.spawn(future);
+        loop {
+            match tokio::time::timeout(UNATTENDED_MAX, &mut running).await {
+                Ok(ended) => return ended,
+                Err(_) => drop(runtime.spawn(async {})),
+            }
+        }
     }
 }
 
@@ -185,5 +200,29 @@ impl Ledger for Here {
             }
             Gap { after }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    /// One task keeps its thread until another one has been woken. Timers stand in for the network, because one driver
+    /// serves both.
+    #[tokio::test]
+    async fn a_long_computation_holds_up_no_other_task() {
+        let both = async {
+            let (tell, told) = mpsc::channel();
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                tell.send(())
+            });
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            told.recv_timeout(Duration::from_secs(20))
+        };
+        let threads = Threads::start().expect("they start");
+        assert_eq!(threads.run(both).await.expect("it does not panic"), Ok(()));
     }
 }
