@@ -7,84 +7,111 @@ use futures::stream::{self, StreamExt};
 use holdfast_api::client::Watch;
 use holdfast_api::v1::{ListPoolsRequest, Reference, WatchRequest};
 use holdfast_api::{Client, ClientError};
-use kube::api::{DeleteParams, ListParams, PropagationPolicy};
 use serde_json::{Value, json};
+use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::kubernetes::harness::{Harness, Kind, egress, external_pool, node, pool, range, ready, set};
-use crate::{PATIENCE, catch_up, harness, placements, stub_pods, within};
+use crate::kubernetes::harness::{Harness, Kind, egress, external_pool, name_of, node, pool, range, ready, set};
+use crate::{PATIENCE, catch_up, harness, placements, seen, stub_pods, within};
 
 /// StatefulSets that shrink to 0.
 const LARGE: usize = 2;
 const REPLICAS: u32 = 10_000;
 /// StatefulSets that are deleted.
 const SMALL: usize = 1_000;
+/// So many of them are created or deleted at the same time.
+const AT_ONCE: usize = 16;
 /// Decisions that are measured before anything is freed.
 const ALONE: usize = 20;
 /// The mass is measured for at most this long.
-const LIMIT: Duration = Duration::from_secs(75);
+const LIMIT: Duration = Duration::from_mins(10);
 /// The goal for the longest wait.
 const GOAL: Duration = Duration::from_millis(250);
 
 /// Prints how long a decision about an Egress waits, alone and beside the mass.
 pub async fn measure() {
     let mut harness = harness().await;
-    let mut egress = place(&harness).await;
+    let node = place(&harness).await;
     let (large, small) = (harness.namespace("large").await, harness.namespace("small").await);
     create(&harness, &large, &small).await;
-    print("alone", egress.lose_nodes(&harness, |times| times == ALONE).await);
+    let mut egress = Placed::watch(&harness, node).await;
+    print("alone", &egress.lose_nodes(&harness, |times| times == ALONE).await);
     let sessions = harness.leader_sessions();
     let begun = Instant::now();
     for at in 0..LARGE {
         harness.scale(&large, &format!("large-{at}"), 0).await;
     }
-    let background =
-        DeleteParams { propagation_policy: Some(PropagationPolicy::Background), ..DeleteParams::default() };
-    let sets = harness.api.of(Kind::StatefulSet, &small);
-    let deleted = tokio::spawn(async move { sets.delete_collection(&background, &ListParams::default()).await });
     let is_over = Cell::new(false);
     let freeing = async {
+        delete(&harness, &small).await;
+        println!("{SMALL} StatefulSets were deleted after {:.0} s", begun.elapsed().as_secs_f64());
+        delete_overlooked(&harness, &large).await;
         let is_free = comes_to_hold(&harness, 0, LIMIT).await;
         is_over.set(true);
         (is_free, begun.elapsed())
     };
     let ((is_free, took), beside) = tokio::join!(freeing, egress.lose_nodes(&harness, |_| is_over.get()));
-    print("beside the mass", beside);
-    let how = if is_free { "all addresses were free after" } else { "some were still held after" };
+    print("beside the mass", &beside);
+    let how = if is_free { "all addresses were released after" } else { "some were still held after" };
     println!("  {how} {:.0} s", took.as_secs_f64());
     let others = harness.leader_sessions() - sessions;
     if others > 0 {
         println!("  (the machine was so busy that {others} other leader sessions began; waits include elections)");
-    }
-    if let Err(error) = deleted.await.expect("it ends") {
-        println!("  (the API server may not have deleted all StatefulSets: {error})");
     }
     for namespace in [&large, &small] {
         stub_pods::remove(harness.control_plane(), namespace);
     }
 }
 
-/// Whether the ledger comes to hold so many addresses of the pool within this time. The pool's status is paced.
+/// Deletes the small StatefulSets one by one, because one request for all of them times out on a small machine.
+async fn delete(harness: &Harness, namespace: &str) {
+    let delete = async |at| harness.api.delete(Kind::StatefulSet, namespace, &small_set(at)).await;
+    stream::iter(0..SMALL).for_each_concurrent(AT_ONCE, delete).await;
+}
+
+/// Waits until the controller has deleted the Pods of the large StatefulSets, and deletes the few that it has overlooked.
+/// Stubs share their versions by the hundred, so a watch that resumes among them misses some.
+async fn delete_overlooked(harness: &Harness, namespace: &str) {
+    let has_none = |set: &Value| set["status"]["replicas"] == 0;
+    within(LIMIT, async || harness.api.list_in(Kind::StatefulSet, namespace).await.iter().all(has_none)).await;
+    for pod in harness.api.list_in(Kind::Pod, namespace).await {
+        harness.api.delete(Kind::Pod, namespace, name_of(&pod)).await;
+    }
+}
+
+fn small_set(at: usize) -> String {
+    format!("small-{at:04}")
+}
+
+/// Whether the ledger comes to hold so many addresses of the pool within this time. The pool's status is paced. Addresses
+/// that are kept for Pods whose end the bridge has missed do not count.
 async fn comes_to_hold(harness: &Harness, addresses: usize, limit: Duration) -> bool {
     let client = harness.ledger_client();
     let holds = async || {
         let request = ListPoolsRequest { name: "mass".to_owned(), ..ListPoolsRequest::default() };
-        client.list_pools(request).await.is_ok_and(|pools| pools.items.iter().any(|it| it.used == addresses as u64))
+        let pools = client.list_pools(request).await;
+        pools.is_ok_and(|pools| pools.items.iter().any(|it| it.used - it.kept == addresses as u64))
     };
     within(limit, holds).await
 }
 
-fn print(when: &str, mut waits: Vec<Duration>) {
-    waits.sort();
-    let millis = |wait: Duration| wait.as_secs_f64() * 1e3;
-    let (median, longest) = (waits[waits.len() / 2], waits[waits.len() - 1]);
-    println!(
-        "a Node is lost, until its Egress is placed elsewhere, {when}: {} times, median {:.0} ms, longest {:.0} ms \
-         (goal: {:.0} ms)",
-        waits.len(),
-        millis(median),
-        millis(longest),
-        millis(GOAL)
-    );
+/// How long it took until the ledger had placed the Egress elsewhere.
+struct Wait {
+    /// Since the API server answered the request that takes Ready from the Node.
+    since_answer: Duration,
+    /// Since a watch of this program showed that. A busy API server tells its watches late, also those of the bridge.
+    since_shown: Duration,
+}
+
+fn print(when: &str, waits: &[Wait]) {
+    println!("a Node is lost, until its Egress is placed elsewhere, {when}: {} times", waits.len());
+    let line = |since: &str, of: fn(&Wait) -> Duration| {
+        let mut waits: Vec<Duration> = waits.iter().map(of).collect();
+        waits.sort();
+        let [median, p99, longest] = [50, 99, 100].map(|percent| waits[(waits.len() * percent).div_ceil(100) - 1]);
+        println!("  since {since}: median {median:.0?}, p99 {p99:.0?}, longest {longest:.0?} (goal: {GOAL:?})");
+    };
+    line("the API server's answer", |wait| wait.since_answer);
+    line("its watch showed the Node", |wait| wait.since_shown);
 }
 
 /// The only Egress.
@@ -93,22 +120,18 @@ struct Placed {
     node: String,
     /// The ledger's changes of it.
     changes: Watch,
+    /// The Nodes, as a watch shows them.
+    nodes: UnboundedReceiver<(Instant, Value)>,
 }
 
-async fn place(harness: &Harness) -> Placed {
+/// Creates the Egress and its Nodes. Returns the Node that carries it.
+async fn place(harness: &Harness) -> String {
     harness.api.create(Kind::ExternalIpPool, &external_pool("bench", &[range("10.96.0.1", "10.96.0.250")])).await;
     for at in 0..10 {
         harness.api.create(Kind::Node, &node(&format!("node-{at}"))).await;
     }
     harness.api.create(Kind::Egress, &egress("bench", &json!({"externalIPPool": "bench"}))).await;
-    let node = placements(harness, 1).await.remove("bench").expect("it is the only one");
-    let pools = harness.ledger_client().list_pools(ListPoolsRequest::default()).await.expect("the group answers");
-    let revision = pools.header.expect("each answer has one").revision;
-    let egress = Reference { kind: "Egress".to_owned(), name: "bench".to_owned(), ..Reference::default() };
-    let request = WatchRequest { after_revision: Some(revision), of: vec![egress] };
-    // The leader decides. The other replicas apply its decisions later, and that is not measured.
-    let leader = &harness.group.endpoints[harness.leader().await];
-    Placed { node, changes: Client::new([leader]).expect("an endpoint").with_timeout(PATIENCE).watch(request) }
+    placements(harness, 1).await.remove("bench").expect("it is the only one")
 }
 
 /// Creates the StatefulSets, and waits until each has its addresses.
@@ -125,11 +148,11 @@ async fn create(harness: &Harness, large: &str, small: &str) {
         stub_pods::put(harness.control_plane(), &pods);
     }
     let sets = (0..SMALL).map(|at| {
-        let mut object = set(small, &format!("small-{at:04}"), 1, "mass");
+        let mut object = set(small, &small_set(at), 1, "mass");
         object["metadata"]["annotations"] = json!({"holdfast.dev/when-deleted": "release"});
         async move { harness.api.create(Kind::StatefulSet, &object).await }
     });
-    stream::iter(sets.collect::<Vec<_>>()).buffer_unordered(16).collect::<Vec<_>>().await;
+    stream::iter(sets.collect::<Vec<_>>()).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await;
     let held = LARGE * REPLICAS as usize + SMALL;
     if !comes_to_hold(harness, held, PATIENCE).await {
         println!("(Not all addresses were held after {PATIENCE:?}. The measurement begins anyway.)");
@@ -157,16 +180,30 @@ fn member(set: &Value, ordinal: u32, at: usize) -> Value {
 }
 
 impl Placed {
+    /// Follows the Egress from now on. The watch is open before anything is measured.
+    async fn watch(harness: &Harness, node: String) -> Placed {
+        let egress = Reference { kind: "Egress".to_owned(), name: "bench".to_owned(), ..Reference::default() };
+        let request = WatchRequest { after_revision: None, of: vec![egress] };
+        // The leader decides. The other replicas apply its decisions later, and that is not measured.
+        let leader = &harness.group.endpoints[harness.leader().await];
+        let mut changes = Client::new([leader]).expect("an endpoint").with_timeout(PATIENCE).watch(request);
+        changes.next().await.expect("the first message comes at once");
+        let (mut nodes, _) = seen(&harness.api, Kind::Node);
+        nodes.recv().await.expect("the Nodes are listed");
+        Placed { node, changes, nodes }
+    }
+
     /// Takes Ready from the Node that carries the Egress and gives it back, once and then until it was often enough.
-    /// Returns each time from the API server's answer to the decision in the ledger.
-    async fn lose_nodes(&mut self, harness: &Harness, is_enough: impl Fn(usize) -> bool) -> Vec<Duration> {
+    async fn lose_nodes(&mut self, harness: &Harness, is_enough: impl Fn(usize) -> bool) -> Vec<Wait> {
         let is_ready = |status: &str| json!({"status": {"conditions": [ready(status)]}});
         let mut waits = Vec::new();
         while waits.is_empty() || !is_enough(waits.len()) {
             harness.api.patch_status(Kind::Node, "", &self.node, "bench", &is_ready("False")).await;
             let lost = Instant::now();
             let next = tokio::time::timeout(PATIENCE, self.next_node()).await;
-            waits.push(lost.elapsed());
+            let placed = Instant::now();
+            let shown = self.shown_as_lost().await.max(lost);
+            waits.push(Wait { since_answer: placed - lost, since_shown: placed.saturating_duration_since(shown) });
             harness.api.patch_status(Kind::Node, "", &self.node, "bench", &is_ready("True")).await;
             let Ok(Ok(node)) = next else {
                 println!("(The last decision was not seen, so its wait is a lower bound: {next:?})");
@@ -175,6 +212,16 @@ impl Placed {
             self.node = node;
         }
         waits
+    }
+
+    /// When the watch showed that the Egress's Node is not ready.
+    async fn shown_as_lost(&mut self) -> Instant {
+        loop {
+            let (at, node) = self.nodes.recv().await.expect("the watch goes on");
+            if node["name"] == self.node && node["status"]["conditions"][0]["status"] == "False" {
+                return at;
+            }
+        }
     }
 
     /// Waits until the ledger places the Egress on another Node.
