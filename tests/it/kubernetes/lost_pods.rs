@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::harness::{Harness, Kind, PATIENCE, PAUSE, node, pool, range, ready, run_of, set};
+use super::harness::{Harness, Kind, PATIENCE, PAUSE, entries, node, pool, range, ready, run_of, set};
 use super::{Addresses, Kubelet};
 use crate::fixtures::{Clock, free_addresses, http_get};
 
@@ -114,6 +114,24 @@ async fn the_address_of_a_pod_that_may_still_run_is_kept() {
     metrics_count(&metrics, 0).await;
     let status = harness.group.holdfast(&["status"]).expect(0).out;
     assert!(!status.contains("kept for Pods"), "{status}");
+    harness.end().await;
+}
+
+/// A kubelet that answers again ends the containers of a Pod that was deleted meanwhile. It gets a minute beyond the Pod's
+/// grace period for that (R19.6).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "waits for a minute"]
+async fn the_address_is_free_when_the_node_has_been_ready_for_the_grace_period() {
+    let Some(harness) = Harness::start().await else { return };
+    let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
+    let space = four_pods_on_a_silent_node(&harness).await;
+    give_up(&harness, &space, 3, "second").await;
+    let began = Instant::now();
+    answers(&harness, "True").await;
+    let is_given = |pool: Option<&Value>| pool.is_some_and(|pool| !entries(pool, &space, "second").is_empty());
+    harness.api.until_within(PATIENCE * 3, (Kind::IpPool, "", "lost"), "the address of `second`", is_given).await;
+    assert!(began.elapsed() >= Duration::from_mins(1), "the kubelet has not had its time");
+    harness.holds("lost", (&space, "second"), 0, &run_of("10.3.3.13", 1)).await;
     harness.end().await;
 }
 
