@@ -149,7 +149,7 @@ async fn compare(cluster: &Cluster, options: &Options) {
     }
     println!("one Pod after the other:");
     for (plugin, ipam) in plugins {
-        start_pods(cluster, plugin, ipam, options.pods / 3, "OrderedReady").await;
+        start_pods(cluster, plugin, ipam, options.pods.div_ceil(3), "OrderedReady").await;
     }
 }
 
