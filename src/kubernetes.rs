@@ -83,7 +83,7 @@ impl Bridge {
     /// adopted what it says.
     pub async fn run(self, node: Node) -> Unfit {
         let Bridge { threads, client, options, report, pods, .. } = self;
-        match threads.run(session::run(Here(node), client, options, report, pods)).await {
+        match threads.run(Box::pin(session::run(Here(node), client, options, report, pods))).await {
             Ok(unfit) => unfit,
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
