@@ -57,8 +57,8 @@ fn the_examples_show_what_their_comments_say() {
     assert_eq!(nodes["gateway-1"].capacity, Some(2));
     let not_ready: Vec<&String> = nodes.iter().filter(|(_, node)| !node.ready).map(|(name, _)| name).collect();
     assert_eq!(not_ready, ["worker-3"]);
-    assert_eq!(sets["shop/postgres"].spec.pools, ["pods-v4".into(), "pods-v6".into()]);
-    assert_eq!(sets["shop/kafka"].spec.pools, ["pods-v4".into()]);
+    assert_eq!(sets["shop/postgres"].spec.pools, ["pods-v4", "pods-v6"]);
+    assert_eq!(sets["shop/kafka"].spec.pools, ["pods-v4"]);
     assert_eq!((sets["shop/kafka"].spec.headroom, sets["shop/kafka"].spec.start), (2, 1));
     let redis = &sets["cache/redis"].spec;
     assert_eq!((redis.contiguity, redis.replicas), (Contiguity::Required, 12));

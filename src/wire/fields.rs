@@ -34,7 +34,7 @@ impl Wire for Name {
     type Message = String;
 
     fn to_message(&self) -> String {
-        self.as_ref().to_owned()
+        self.as_str().to_owned()
     }
 
     fn from_message(message: String) -> Result<Name, Invalid> {

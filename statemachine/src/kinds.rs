@@ -30,6 +30,8 @@ pub trait Kind: Clone + PartialEq + Sized {
     fn key(key: Self::Key) -> Key;
     /// The row among those of all kinds.
     fn row(self) -> Row;
+    /// The key and the row as those of this kind, or else as they are.
+    fn of(key: Key, row: Row) -> Result<(Self::Key, Self), (Key, Row)>;
     /// All rows of this kind.
     fn table(tables: &Tables) -> &BTreeMap<Self::Key, Self>;
     /// The same table, to change it.
@@ -161,6 +163,12 @@ macro_rules! row_kinds {
             type Key = $key;
             fn key(key: $key) -> Key { Key::$kind(key) }
             fn row(self) -> Row { Row::$kind(self) }
+            fn of(key: Key, row: Row) -> Result<($key, $row), (Key, Row)> {
+                match (key, row) {
+                    (Key::$kind(key), Row::$kind(row)) => Ok((key, row)),
+                    other => Err(other),
+                }
+            }
             fn table(tables: &Tables) -> &BTreeMap<$key, $row> { &tables.$table }
             fn table_mut(tables: &mut Tables) -> &mut BTreeMap<$key, $row> { &mut tables.$table }
         } )*

@@ -2,7 +2,7 @@
 //!
 //! [`Ledger`] is a pure, synchronous, deterministic state machine. One function changes it, [`Ledger::apply`]. It takes
 //! one [`Entry`] of a totally ordered log and returns an outcome for each of its commands. [`Store`] keeps the ledger's
-//! rows in sled, one atomic batch for each entry.
+//! rows in sled, in atomic batches of whole entries.
 //!
 //! `docs/rules` says exactly what each command does. Its rules have numbers, such as R4.3, which comments here cite.
 //!
@@ -46,8 +46,6 @@ mod stamp;
 pub mod store;
 mod waiting;
 
-use std::sync::Arc;
-
 pub use address::{Family, Range};
 pub use adopt::Adopt;
 pub use barred::Barred;
@@ -64,8 +62,8 @@ pub use selector_text::BadSelector;
 pub use store::{Store, StoreError, snapshot};
 pub use waiting::Waiting;
 
-/// A name or an id: cheap to copy, shared by every row that mentions it.
-pub type Name = Arc<str>;
+/// A name or an id: a counted pointer of one word, which is cheap to copy.
+pub type Name = arcstr::ArcStr;
 /// Milliseconds since the Unix epoch, as stamped by the leader that proposed an entry.
 pub type Millis = u64;
 /// A position in the ledger's own history. Every change takes the next one; the first is 1.

@@ -30,7 +30,7 @@ pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
         spec.external_ip_pools = pools.collect();
         spec.egress_ips = addresses.map(Option::unwrap_or_default).collect();
         // A list of empty texts would say no more than a missing field.
-        if spec.egress_ips.iter().all(|address| address.is_empty()) {
+        if spec.egress_ips.iter().all(Name::is_empty) {
             spec.egress_ips.clear();
         }
     } else {

@@ -219,7 +219,7 @@ impl Ledger {
 
     /// The attachments that have an address, in the order of their names.
     pub fn attachments_of(&self, address: IpAddr) -> impl Iterator<Item = (&AttachmentId, &AttachmentRow)> {
-        let ids = self.derived().attached.get(&address).into_iter().flatten();
+        let ids = self.derived().attached_to(address);
         ids.filter_map(|id| self.tables().attachments().get_key_value(id))
     }
 }

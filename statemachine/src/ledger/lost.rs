@@ -57,7 +57,7 @@ impl Ledger {
 
     /// Whether a Pod may run with an address, so that it is kept when it is freed: R19.9.
     pub(super) fn may_be_in_use(&self, address: IpAddr) -> bool {
-        self.tables().lost().contains_key(&address) || self.derived().attached.contains_key(&address)
+        self.tables().lost().contains_key(&address) || self.derived().attached_to(address).next().is_some()
     }
 
     /// The row of an address that is kept, although no Pod can run with it any more.

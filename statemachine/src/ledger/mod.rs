@@ -7,7 +7,7 @@
 //!   `observe`, `adopt`, `agents`, `attachments`, `sessions`;
 //! - what follows from them: `work` on a reservation, with `plan` and `retention`, which decide it; `waiting`;
 //! - addresses: `tenants` says whose pools they may come from, `search` finds them, `holding` grants and frees them;
-//! - rows: `state` changes them and what is `derived`, and can take both back;
+//! - rows: `state` changes them and what is `derived`, and can take both back; `names` interns their names;
 //! - questions: `preview`, `views` and `blocks`, `identities`, `check`.
 
 mod adopt;
@@ -21,6 +21,7 @@ mod grants;
 mod holding;
 mod identities;
 mod lost;
+mod names;
 mod nodes;
 mod observe;
 mod outcomes;
@@ -149,11 +150,8 @@ impl Ledger {
     /// The ledger that has these rows. All that is derived from rows is computed anew.
     pub fn from_rows(rows: impl IntoIterator<Item = (Key, Row)>) -> Result<Ledger, BadRow> {
         let mut ledger = Ledger::new();
-        for (key, row) in rows {
-            if !ledger.state.restore(key.clone(), row) {
-                return Err(BadRow { key, why: "its value is of another kind".to_owned() });
-            }
-        }
+        let restored = ledger.state.restore(&mut rows.into_iter());
+        restored.map_err(|key| BadRow { key, why: "its value is of another kind".to_owned() })?;
         for pool in ledger.spaces().pools_with_strays() {
             let retired = ledger.tables().retired().get(pool);
             let in_retired =

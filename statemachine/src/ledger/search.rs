@@ -65,7 +65,7 @@ impl Ledger {
         }
         // A Pod could not start with an address that another attachment still has: R21.22.
         let is_pod = matches!(ask.owner, OwnerKey::Pod(..));
-        let is_blocked = |address: &IpAddr| is_pod && self.derived().attached.contains_key(address);
+        let is_blocked = |address: &IpAddr| is_pod && self.derived().attached_to(*address).next().is_some();
         ask.pools.iter().find_map(|pool| {
             let space = self.spaces().pool(pool)?;
             let address = cooled.iter().find(|address| space.is_closed(**address) && !is_blocked(address))?;

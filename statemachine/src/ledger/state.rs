@@ -5,10 +5,11 @@
 //! once. A ledger that is rebuilt from its rows makes the same calls. So what is derived is a function of the rows,
 //! however they came about.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::derived::waiters::Waiters;
 use super::derived::{Derive, Derived};
+use super::names::Names;
 use crate::kinds::{Kind, with_key, with_row};
 use crate::scheduler::Scheduler;
 use crate::{Key, Row, Tables};
@@ -18,6 +19,7 @@ use crate::{Key, Row, Tables};
 pub(super) struct State {
     tables: Tables,
     derived: Derived,
+    names: Names,
     /// Rows as they were before each change of the command in progress, the oldest first.
     journal: Vec<(Key, Option<Row>)>,
     /// The keys of rows changed by the entry in progress.
@@ -48,7 +50,8 @@ impl State {
     }
 
     /// Puts a row.
-    pub(super) fn put<R: Kind + Derive>(&mut self, key: R::Key, row: R) {
+    pub(super) fn put<R: Kind + Derive>(&mut self, mut key: R::Key, mut row: R) {
+        row.intern(&mut key, &mut self.names);
         let old = self.set(&key, row);
         self.note(R::key(key), old.map(R::row));
     }
@@ -60,10 +63,41 @@ impl State {
         Some(old)
     }
 
-    /// Puts a row as it was stored. Returns `false` if the key and the row are of different kinds.
-    pub(super) fn restore(&mut self, key: Key, row: Row) -> bool {
-        with_row!((key, row), |k, r| drop(self.set(&k, r)), return false);
-        true
+    /// Puts rows as they were stored. The error is the key of a row that is of another kind.
+    pub(super) fn restore(&mut self, rows: &mut dyn Iterator<Item = (Key, Row)>) -> Result<(), Key> {
+        let mut next = rows.next();
+        while let Some((key, row)) = next {
+            next = with_row!((key.clone(), row), |k, r| self.restore_kind(k, r, rows), return Err(key));
+        }
+        Ok(())
+    }
+
+    /// Puts a row, and those of its kind that follow it. Returns the first one that is of another kind.
+    fn restore_kind<R: Kind + Derive>(
+        &mut self,
+        key: R::Key,
+        row: R,
+        rows: &mut dyn Iterator<Item = (Key, Row)>,
+    ) -> Option<(Key, Row)> {
+        let mut other = None;
+        let following = rows.map_while(|(key, row)| R::of(key, row).map_err(|next| other = Some(next)).ok());
+        let interned = std::iter::once((key, row)).chain(following).map(|(mut key, mut row)| {
+            row.intern(&mut key, &mut self.names);
+            (key, row)
+        });
+        // A map that is made at once has full nodes. Ascending inserts would leave them half empty.
+        let table: BTreeMap<R::Key, R> = interned.collect();
+        if R::table(&self.tables).is_empty() {
+            *R::table_mut(&mut self.tables) = table;
+            for (key, row) in R::table(&self.tables) {
+                R::derive(&mut self.derived, &self.tables, key, None, Some(row));
+            }
+        } else {
+            for (key, row) in table {
+                self.set(&key, row);
+            }
+        }
+        other
     }
 
     /// Where the command in progress stands.

@@ -2,8 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use sled::{Batch, IVec};
+use sled::IVec;
 
+use super::buffered::Writes;
 use super::disk::{Disk, PART_BYTES, parts};
 use super::error::StoreError;
 use super::key::{META, part_key};
@@ -15,14 +16,14 @@ use crate::codec::{self, CodecError, Kind};
 /// A batch in the making. While anyone reads the whole store, it also keeps the values that it will overwrite.
 pub(super) struct StagedBatch<'a> {
     pub(super) disk: &'a Disk,
-    batch: Batch,
+    batch: Writes,
     views: &'a [Arc<Mutex<View>>],
     old: Vec<(IVec, Option<IVec>)>,
 }
 
 impl<'a> StagedBatch<'a> {
     pub(super) fn new(disk: &'a Disk, views: &'a [Arc<Mutex<View>>]) -> StagedBatch<'a> {
-        StagedBatch { disk, batch: Batch::default(), views, old: Vec::new() }
+        StagedBatch { disk, batch: Writes::new(), views, old: Vec::new() }
     }
 
     /// Puts a value, or removes it if `new` is `None`. `old` is the whole value that is stored under the key now.
@@ -31,10 +32,7 @@ impl<'a> StagedBatch<'a> {
         if new.is_some_and(long) || old.as_deref().is_some_and(long) {
             return self.put_parts(key, new.unwrap_or(&[]));
         }
-        match new {
-            Some(value) => self.batch.insert(key, value),
-            None => self.batch.remove(key),
-        }
+        self.batch.insert(key.into(), new.map(IVec::from));
         if !self.views.is_empty() {
             self.old.push((IVec::from(key), old));
         }
@@ -50,10 +48,7 @@ impl<'a> StagedBatch<'a> {
         for number in 0..before.max(now) {
             let key = if number == 0 { key.to_vec() } else { part_key(key, number) };
             let old = self.disk.tree.get(&key)?;
-            match chunks.next() {
-                Some(part) => self.batch.insert(&key[..], part),
-                None => self.batch.remove(&key[..]),
-            }
+            self.batch.insert(key[..].into(), chunks.next().map(IVec::from));
             if !self.views.is_empty() {
                 self.old.push((IVec::from(key), old));
             }
@@ -65,12 +60,12 @@ impl<'a> StagedBatch<'a> {
     /// the key that it is newer than what they read, and leave it out.
     pub(super) fn put_new(&mut self, key: &[u8], value: &[u8]) {
         if value.len() <= PART_BYTES {
-            self.batch.insert(key, value);
+            self.batch.insert(key.into(), Some(value.into()));
             return;
         }
         for (number, part) in (0u16..).zip(value.chunks(PART_BYTES)) {
             let key = if number == 0 { key.to_vec() } else { part_key(key, number) };
-            self.batch.insert(key, part);
+            self.batch.insert(key.into(), Some(part.into()));
         }
     }
 
@@ -86,14 +81,12 @@ impl<'a> StagedBatch<'a> {
     pub(super) fn commit(mut self, meta: &Meta, buffer: &mut Vec<u8>) -> Result<(), StoreError> {
         buffer.clear();
         codec::encode_into(Kind::Meta, meta, buffer).map_err(unwritable(&"the store's record"))?;
-        self.batch.insert(META, &buffer[..]);
+        self.batch.insert(META.into(), Some(buffer[..].into()));
         let mut views: Vec<_> = self.views.iter().map(|view| lock(view)).collect();
         for view in &mut views {
             view.note(&self.old);
         }
-        // After a crash, sled 0.34.7 has a batch whole or not at all (`Tree::apply_batch`).
-        self.disk.tree.apply_batch(self.batch)?;
-        Ok(())
+        self.disk.tree.write(self.batch)
     }
 }
 

@@ -2,13 +2,15 @@
 
 use std::fs;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use sled::{Db, IVec, Tree};
+use sled::{Db, IVec};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::buffered::BufferedTree;
 use super::concern::{IndexPair, hashes};
 use super::error::StoreError;
 use super::key::{CHANGES, INDEX, META, ROWS, ROWS_END, changes_key, decode_key, part_key, revision_of};
@@ -22,10 +24,13 @@ use crate::{Change, Key, Ledger, Revision, Row};
 /// syncs (`Log::reserve`).
 pub(crate) const PART_BYTES: usize = 4 * 1024;
 
+/// How many rows are handed to the ledger at a time while they are loaded.
+const LOAD_ROWS: usize = 1_024;
+
 /// A sled database that is open.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    pub(crate) tree: Tree,
+    pub(crate) tree: BufferedTree,
     db: Db,
     path: PathBuf,
 }
@@ -39,7 +44,7 @@ impl Disk {
             .flush_every_ms(None)
             .mode(sled::Mode::HighThroughput);
         let db = patiently(|| guard(|| config.open().map_err(|error| in_use_or(path, error))))?;
-        let tree = guard(|| Ok(db.open_tree("rows")?))?;
+        let tree = guard(|| Ok(BufferedTree::new(db.open_tree("rows")?)))?;
         Ok(Disk { tree, db, path: path.to_owned() })
     }
 
@@ -56,7 +61,7 @@ impl Disk {
         }
         let mut whole = first.to_vec();
         for number in 1..parts {
-            match self.tree.get(part_key(key, number))? {
+            match self.tree.get(&part_key(key, number))? {
                 Some(part) => whole.extend_from_slice(&part),
                 None => return Err(StoreError::Damaged(format!("part {number} of {} is missing", key_text(key)))),
             }
@@ -66,12 +71,8 @@ impl Disk {
 
     /// The changes that are stored in one value with this one. None if they are no longer there.
     pub(crate) fn block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
-        let mut keys = self.tree.range(&[CHANGES][..]..=&changes_key(revision)[..]).keys();
         // The parts of a long value come after its key, and have longer keys.
-        let Some(key) = keys.rfind(|key| key.as_ref().is_ok_and(|key| key.len() == 9) || key.is_err()).transpose()?
-        else {
-            return Ok(Vec::new());
-        };
+        let Some(key) = self.tree.last_appended(&[CHANGES], &changes_key(revision))? else { return Ok(Vec::new()) };
         let Some(value) = self.value(&key)? else { return Ok(Vec::new()) };
         let changes: Vec<Change> = decode_value(Kind::Changes, &key, &value)?;
         let (first, last) =
@@ -93,17 +94,14 @@ impl Disk {
     fn load_unguarded(&self) -> Result<Loaded, StoreError> {
         let meta = self.meta()?;
         meta.check_rules()?;
-        let mut rows = Vec::new();
-        let (mut digest, mut kinds) = (0u128, KindDigests::default());
-        self.each_row(ROWS..ROWS_END, |key, value| {
-            rows.push(decode_row(key, value)?);
-            let of_row = row_digest(key, value, &mut Vec::new());
-            digest = digest.wrapping_add(of_row);
-            kinds.add(key, of_row);
-            Ok(())
-        })?;
-        self.compare(&meta, rows.len() as u64, digest)?;
-        let ledger = Ledger::from_rows(rows).map_err(|bad| StoreError::Damaged(bad.to_string()))?;
+        // One thread reads and decodes while this one makes the ledger.
+        let (kinds, ledger) = std::thread::scope(|scope| {
+            let (sender, rows) = sync_channel(16);
+            let reader = scope.spawn(|| self.read_rows(&meta, sender));
+            let ledger = Ledger::from_rows(rows.into_iter().flatten());
+            (reader.join().unwrap_or_else(|panic| resume_unwind(panic)), ledger)
+        });
+        let (kinds, ledger) = (kinds?, ledger.map_err(|bad| StoreError::Damaged(bad.to_string()))?);
         if ledger.tables().clock().revision != meta.history.last() {
             let (clock, last) = (ledger.tables().clock().revision, meta.history.last());
             return Err(StoreError::Damaged(format!("the clock is at revision {clock}, the history ends at {last}")));
@@ -114,6 +112,27 @@ impl Disk {
         }
         let tail = self.tail(&meta)?;
         Ok(Loaded { ledger, meta, kinds, tail })
+    }
+
+    /// Sends all rows in the order of their keys, and then checks them against the store's own record.
+    #[allow(clippy::needless_pass_by_value, reason = "dropping the sender tells the receiver that no more rows come")]
+    fn read_rows(&self, meta: &Meta, sender: SyncSender<Vec<(Key, Row)>>) -> Result<KindDigests, StoreError> {
+        let (mut count, mut digest, mut kinds) = (0, 0u128, KindDigests::default());
+        let (mut rows, mut buffer) = (Vec::new(), Vec::new());
+        self.each_row(ROWS..ROWS_END, |key, value| {
+            rows.push(decode_row(key, value)?);
+            let of_row = row_digest(key, value, &mut buffer);
+            (count, digest) = (count + 1, digest.wrapping_add(of_row));
+            kinds.add(key, of_row);
+            if rows.len() == LOAD_ROWS {
+                // A receiver that is gone has an error of its own.
+                drop(sender.send(std::mem::replace(&mut rows, Vec::with_capacity(LOAD_ROWS))));
+            }
+            Ok(())
+        })?;
+        drop(sender.send(rows));
+        self.compare(meta, count, digest)?;
+        Ok(kinds)
     }
 
     /// The store's own record.
@@ -131,7 +150,7 @@ impl Disk {
         mut each: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let mut whole = Vec::new();
-        let mut items = self.tree.range([first.start]..[first.end]);
+        let mut items = self.tree.range([first.start]..[first.end])?;
         while let Some(item) = items.next() {
             let (key, first) = item?;
             whole.clear();
@@ -178,7 +197,7 @@ impl Disk {
 
     /// Reads the history and its index. sled 0.34.7 checks every page that it reads (`logger::read_message`).
     pub(super) fn read_history(&self) -> Result<(), StoreError> {
-        guard(|| self.tree.range([CHANGES]..[INDEX + 1]).try_for_each(|item| Ok(item.map(drop)?)))
+        guard(|| self.tree.range([CHANGES]..[INDEX + 1])?.try_for_each(|item| Ok(item.map(drop)?)))
     }
 
     /// The pairs of the changes that the stored index does not cover.
@@ -208,8 +227,8 @@ impl Disk {
             )));
         }
         let blocks = || self.tree.range([CHANGES]..[CHANGES + 1]);
-        let first = blocks().next().transpose()?.and_then(|(key, _)| revision_of(&key));
-        let last = blocks().next_back().transpose()?.and_then(|(key, _)| revision_of(&key));
+        let first = blocks()?.next().transpose()?.and_then(|(key, _)| revision_of(&key));
+        let last = blocks()?.next_back().transpose()?.and_then(|(key, _)| revision_of(&key));
         let kept = meta.history;
         let right = match (first, last) {
             (Some(first), Some(last)) => {
@@ -223,6 +242,7 @@ impl Disk {
 
     /// Hands all that is written to the operating system. sled 0.34.7 has written all of it when `Db::flush` returns.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
+        self.tree.write_pending()?;
         self.db.flush()?;
         Ok(())
     }

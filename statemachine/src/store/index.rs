@@ -143,15 +143,15 @@ pub(super) fn find(disk: &Disk, hash: u32, first: Revision, revisions: &mut Vec<
 
 /// The first run that is stored from this one on, on its level or a higher one.
 fn first_run(disk: &Disk, from: Run) -> Result<Option<Run>, StoreError> {
-    let Some(item) = disk.tree.range(&from.start()[..]..&[INDEX + 1][..]).keys().next() else { return Ok(None) };
+    let Some(item) = disk.tree.range(&from.start()[..]..&[INDEX + 1][..])?.keys().next() else { return Ok(None) };
     piece_of(&item?).map(|(run, _)| Some(run))
 }
 
 fn find_in(disk: &Disk, run: Run, hash: u32, first: Revision, revisions: &mut Vec<Revision>) -> Result<(), StoreError> {
     let from = run.piece((hash, first));
     // The piece before may end with pairs of this hash.
-    let before = disk.tree.range(run.start()..from).next_back();
-    let behind = disk.tree.range(from..=run.piece((hash, Revision::MAX)));
+    let before = disk.tree.range(run.start()..from)?.next_back();
+    let behind = disk.tree.range(from..=run.piece((hash, Revision::MAX)))?;
     for item in before.into_iter().chain(behind) {
         let (key, value) = item?;
         let pairs = pairs_of(run, &key, &value)?;
@@ -234,7 +234,7 @@ impl Work<'_, '_> {
         let Some(oldest) = Run::covering(level, self.first) else { return Ok(()) };
         let start = Run { level, begin: 0 }.start();
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        for item in self.staged.disk.tree.range(start..oldest.start()).take(most) {
+        for item in self.staged.disk.tree.range(start..oldest.start())?.take(most) {
             let (key, value) = item?;
             self.staged.put(&key, None, Some(value))?;
         }
@@ -272,13 +272,13 @@ impl Work<'_, '_> {
     /// Continues a merge until `most` pieces are written or nothing is left. Returns how many were written.
     fn merge_into(&mut self, target: Run, most: u64) -> Result<u64, StoreError> {
         let disk = self.staged.disk;
-        let done = match disk.tree.range(target.start()..target.past()).next_back().transpose()? {
+        let done = match disk.tree.range(target.start()..target.past())?.next_back().transpose()? {
             Some((key, value)) => pairs_of(target, &key, &value)?.last().copied(),
             None => None,
         };
         let mut sources = Vec::new();
         for run in target.narrower() {
-            let mut source = Source { run, items: disk.tree.range(run.start()..run.past()), piece: None };
+            let mut source = Source { run, items: disk.tree.range(run.start()..run.past())?, piece: None };
             source.advance(self.staged)?;
             while source.least().is_some_and(|pair| Some(pair) <= done) {
                 source.pass(self.staged)?;

@@ -4,11 +4,12 @@
 //! and the log. So there is one rule for every kind of damage. A store that does not open, or whose data does not
 //! check, is set aside, and an empty one without a position takes its place. The caller then rebuilds it.
 //!
-//! Each entry is written as one sled batch: rows, history, and the store's own record ([`Meta`]) with the caller's
-//! position. One thread writes at a time. Readers share the ledger's lock, which nobody holds while sled works.
+//! An entry writes its rows, its history, and the store's own record ([`Meta`]) with the caller's position. sled gets the
+//! writes of one or more whole entries as one batch. One thread writes at a time. Readers share the ledger's lock, which nobody holds while sled works.
 
 mod apply;
 mod batch;
+mod buffered;
 mod check;
 mod concern;
 mod disk;
@@ -150,7 +151,7 @@ impl Store {
     }
 
     /// Hands all that is written to the operating system. Then it survives the end of the process, but not a loss of
-    /// power.
+    /// power. Without this call, sled gets entries only when they are many, or when a reader needs that.
     pub fn flush(&self) -> Result<(), StoreError> {
         shared(&self.disk).flush()
     }

@@ -9,7 +9,7 @@ use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use sled::{Batch, IVec};
+use sled::IVec;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::disk::{Disk, sync_path};
@@ -31,6 +31,10 @@ const BLOCK_BYTES: usize = 64 * 1024;
 /// The most bytes of a payload. A block is at most one record longer than [`BLOCK_BYTES`], and the size of requests
 /// bounds the key of that record.
 const BLOCK_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// A snapshot's file is synced after every so many bytes. A sync of the log on the same disk waits for what is being
+/// written, which would otherwise be the whole file.
+pub const SYNC_BYTES: usize = 1 << 20;
 
 /// The state of a store that a snapshot has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,7 +102,7 @@ fn write_file(
     }
     let hash = file.hasher.digest128();
     file.write_value(TRAILER, Kind::SnapshotTrailer, &Trailer { records, hash })?;
-    file.finish()
+    file.sync()
 }
 
 /// What the snapshot in a file has, by its header. The rest of the file is not read.
@@ -114,16 +118,11 @@ pub fn verify(path: &Path) -> Result<SnapshotInfo, StoreError> {
 /// Puts all records of a file into an empty database.
 pub(super) fn fill(path: &Path, disk: &Disk) -> Result<(), StoreError> {
     let info = read(path, |records| {
-        let mut batch = Batch::default();
-        for (key, value) in records {
-            batch.insert(*key, *value);
-        }
-        Ok(disk.tree.apply_batch(batch)?)
+        disk.tree.write(records.iter().map(|(key, value)| (IVec::from(*key), Some(IVec::from(*value)))).collect())
     })?;
     let meta = codec::encode(Kind::Meta, &info.meta);
     let meta = meta.map_err(|source| StoreError::Value { key: "the store's record".to_owned(), source })?;
-    disk.tree.insert(META, meta)?;
-    Ok(())
+    disk.tree.write([(META.into(), Some(meta.into()))].into())
 }
 
 type Record<'a> = (&'a [u8], &'a [u8]);
@@ -194,20 +193,23 @@ struct BlockWriter {
     file: BufWriter<File>,
     path: PathBuf,
     hasher: Xxh3,
+    unsynced: usize,
 }
 
 impl BlockWriter {
     fn create(path: &Path) -> Result<BlockWriter, StoreError> {
         let file = File::create(path).map_err(StoreError::io("create", path))?;
         let file = BufWriter::with_capacity(4 * BLOCK_BYTES, file);
-        let mut writer = BlockWriter { file, path: path.to_owned(), hasher: Xxh3::new() };
+        let mut writer = BlockWriter { file, path: path.to_owned(), hasher: Xxh3::new(), unsynced: 0 };
         writer.put(MAGIC)?;
         Ok(writer)
     }
 
     fn put(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.hasher.update(bytes);
-        self.file.write_all(bytes).map_err(StoreError::io("write", &self.path))
+        self.file.write_all(bytes).map_err(StoreError::io("write", &self.path))?;
+        self.unsynced += bytes.len();
+        if self.unsynced >= SYNC_BYTES { self.sync() } else { Ok(()) }
     }
 
     fn write(&mut self, tag: u8, payload: &[u8]) -> Result<(), StoreError> {
@@ -222,7 +224,8 @@ impl BlockWriter {
         self.write(tag, &bytes)
     }
 
-    fn finish(mut self) -> Result<(), StoreError> {
+    fn sync(&mut self) -> Result<(), StoreError> {
+        self.unsynced = 0;
         self.file.flush().map_err(StoreError::io("write", &self.path))?;
         self.file.get_ref().sync_all().map_err(StoreError::io("sync", &self.path))
     }

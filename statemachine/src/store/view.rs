@@ -83,7 +83,7 @@ impl View {
         }
         let mut found = BTreeMap::new();
         let mut last = None;
-        for item in disk.tree.range(&self.next[..]..).take(STEP_KEYS) {
+        for item in disk.tree.range(&self.next[..]..)?.take(STEP_KEYS) {
             let (key, value) = item?;
             if !self.later(&key) {
                 found.insert(key.clone(), value);

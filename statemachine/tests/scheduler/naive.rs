@@ -59,7 +59,7 @@ impl Naive {
 
     fn fails_but_capacity(&self, pool: &Name, node: &Name) -> Option<Ineligible> {
         let input = &self.nodes[node];
-        let linux = input.labels.get("kubernetes.io/os").is_none_or(|os| os.as_ref() == "linux");
+        let linux = input.labels.get("kubernetes.io/os").is_none_or(|os| os == "linux");
         let matches = self.pools.get(pool).is_some_and(|selector| selector.matches(&input.labels));
         if matches!(input.life, Life::Away | Life::NoAgent) {
             Some(Ineligible::NoAgent)

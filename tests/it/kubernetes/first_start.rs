@@ -281,7 +281,7 @@ async fn everything_that_antrea_left_is_adopted() {
     nothing_moved(&recorder, &left);
     for (name, address, node) in PLACED {
         assert_eq!(*holder(&world.rows, address), Held::Egress(name.into()));
-        assert_eq!(world.rows.placements[&address.parse::<IpAddr>().expect("an address")].node, node.into());
+        assert_eq!(world.rows.placements[&address.parse::<IpAddr>().expect("an address")].node, node);
         let item = &world.rows.egresses[name].items[0];
         let (asked, chosen) = if name == "asked" { (Some(address), None) } else { (None, Some(address)) };
         let text = |address: Option<IpAddr>| address.map(|address| address.to_string());

@@ -1,9 +1,9 @@
 //! Who holds which addresses, and where Pods are bound.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use super::sets::{insert_into, remove_from};
+use super::sets::remove_from;
 use crate::address::number;
 use crate::holder::{Holder, PodRef};
 use crate::object::StatefulSetId;
@@ -34,14 +34,24 @@ impl OwnerKey {
 /// An ordinal of a reservation.
 pub(in crate::ledger) type Ordinal = (StatefulSetId, u32);
 
+/// Addresses by owner. Most owners have one address, for which a set of their own would take ten times the memory.
+type ByOwner = BTreeSet<(OwnerKey, IpAddr)>;
+
+/// The address that sorts before all others.
+const LOWEST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> {
+    all.range((owner.clone(), LOWEST)..).take_while(move |(of, _)| *of == owner).map(|(_, address)| *address)
+}
+
 /// Who holds which addresses, for whom which ones cool, and where Pods are bound.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holders {
     reservations: BTreeMap<StatefulSetId, Holdings>,
     /// What named owners and Pods outside reservations hold. What an Egress holds is in its row, and what was observed
     /// is found by its pool.
-    owners: BTreeMap<OwnerKey, BTreeSet<IpAddr>>,
-    cooling: BTreeMap<OwnerKey, BTreeSet<IpAddr>>,
+    owners: ByOwner,
+    cooling: ByOwner,
     bound_by_uid: BTreeMap<Name, Ordinal>,
     bound_by_name: BTreeMap<(Name, Name), Ordinal>,
 }
@@ -54,7 +64,7 @@ impl Holders {
 
     /// What a named owner or a Pod outside reservations holds, ascending.
     pub(in crate::ledger) fn of_owner(&self, owner: &OwnerKey) -> impl Iterator<Item = IpAddr> + '_ {
-        self.owners.get(owner).into_iter().flatten().copied()
+        addresses_of(&self.owners, owner.clone())
     }
 
     /// The namespaces of the Pods that hold addresses outside reservations, ascending. It looks up one Pod for each
@@ -62,7 +72,7 @@ impl Holders {
     pub(in crate::ledger) fn namespaces_of_pods(&self) -> Vec<Name> {
         let mut namespaces: Vec<Name> = Vec::new();
         let mut from = OwnerKey::Pod(Name::default(), Name::default());
-        while let Some((OwnerKey::Pod(namespace, _), _)) = self.owners.range(from..).next() {
+        while let Some((OwnerKey::Pod(namespace, _), _)) = self.owners.range((from, LOWEST)..).next() {
             // No name has a control character, so no namespace lies between this one and the same with one behind it.
             from = OwnerKey::Pod(format!("{namespace}\0").into(), Name::default());
             namespaces.push(namespace.clone());
@@ -72,7 +82,7 @@ impl Holders {
 
     /// Addresses that this owner had, and that cool for all others, ascending.
     pub(in crate::ledger) fn cooling_for(&self, owner: &OwnerKey) -> Vec<IpAddr> {
-        self.cooling.get(owner).into_iter().flatten().copied().collect()
+        addresses_of(&self.cooling, owner.clone()).collect()
     }
 
     pub(in crate::ledger) fn bound_by_uid(&self, uid: &Name) -> Option<&Ordinal> {
@@ -93,7 +103,7 @@ impl Holders {
                 holdings.insert(*ordinal, *former, address);
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => insert_into(&mut self.owners, &OwnerKey::of(holder), address),
+            Holder::Named { .. } | Holder::Pod { .. } => drop(self.owners.insert((OwnerKey::of(holder), address))),
         }
     }
 
@@ -108,16 +118,16 @@ impl Holders {
                 }
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => remove_from(&mut self.owners, &OwnerKey::of(holder), &address),
+            Holder::Named { .. } | Holder::Pod { .. } => drop(self.owners.remove(&(OwnerKey::of(holder), address))),
         }
     }
 
     pub(super) fn cool(&mut self, former: &Holder, address: IpAddr) {
-        insert_into(&mut self.cooling, &OwnerKey::of(former), address);
+        self.cooling.insert((OwnerKey::of(former), address));
     }
 
     pub(super) fn uncool(&mut self, former: &Holder, address: IpAddr) {
-        remove_from(&mut self.cooling, &OwnerKey::of(former), &address);
+        self.cooling.remove(&(OwnerKey::of(former), address));
     }
 
     pub(super) fn bind(&mut self, pod: &PodRef, at: &Ordinal) {

@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
+use super::names::Intern;
 use crate::attachment::AttachmentId;
 use crate::holder::Holder;
-use crate::kinds::Kind;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressItemRow, EgressRest, EgressRow, GrantRow, LostRow,
@@ -47,7 +47,7 @@ pub(super) struct Derived {
     /// When lost Pods have ended.
     pub(super) lost: LostPods,
     /// The attachments of each address.
-    pub(super) attached: BTreeMap<IpAddr, BTreeSet<AttachmentId>>,
+    pub(super) attached: BTreeSet<(IpAddr, AttachmentId)>,
     /// What ends by itself, and when.
     pub(super) deadlines: BTreeSet<(Millis, Deadline)>,
     /// Who names which pool.
@@ -108,8 +108,9 @@ impl Naming {
 }
 
 /// A kind of row from which something may be derived.
-pub(super) trait Derive: Kind {
-    /// A row changed from `old` to `new`. The tables have the new one already.
+pub(super) trait Derive: Intern {
+    /// A row changed from `old` to `new`. The tables have the new one already. While rows are restored, they also have
+    /// later rows of this kind.
     fn derive(derived: &mut Derived, tables: &Tables, key: &Self::Key, old: Option<&Self>, new: Option<&Self>);
 }
 
@@ -320,10 +321,10 @@ impl Derive for AgentRow {
 impl Derive for AttachmentRow {
     fn derive(derived: &mut Derived, tables: &Tables, id: &AttachmentId, old: Option<&Self>, new: Option<&Self>) {
         for had in old.into_iter().flat_map(|row| &row.addresses) {
-            remove_from(&mut derived.attached, &had.address, id);
+            derived.attached.remove(&(had.address, id.clone()));
         }
         for has in new.into_iter().flat_map(|row| &row.addresses) {
-            insert_into(&mut derived.attached, &has.address, id.clone());
+            derived.attached.insert((has.address, id.clone()));
         }
         derived.look_at_attachments(tables, &id.node);
     }
@@ -467,6 +468,12 @@ impl Derive for AdoptionRow {
 }
 
 impl Derived {
+    /// The attachments of an address, ascending.
+    pub(super) fn attached_to(&self, address: IpAddr) -> impl Iterator<Item = &AttachmentId> {
+        let from = self.attached.range((address, AttachmentId::default())..);
+        from.take_while(move |(of, _)| *of == address).map(|(_, id)| id)
+    }
+
     /// An address counted for this Namespace's share of a pool, and now counts for that one's.
     fn move_share(&mut self, before: Option<(PoolId, Name)>, now: Option<(PoolId, Name)>) {
         if before == now {

@@ -50,7 +50,7 @@ impl Fixture {
     }
 
     fn keys(&self) -> BTreeSet<Vec<u8>> {
-        self.disk.tree.range([INDEX]..[INDEX + 1]).keys().map(|key| key.unwrap().to_vec()).collect()
+        self.disk.tree.range([INDEX]..[INDEX + 1]).unwrap().keys().map(|key| key.unwrap().to_vec()).collect()
     }
 
     fn runs(&self) -> BTreeSet<Run> {
@@ -116,7 +116,7 @@ fn there_are_few_runs_and_short_pieces_however_long_the_history() {
     // Fifteen a level and what is being merged, where 292 runs were written.
     assert!((15..=48).contains(&most), "{most} runs");
     assert!(fixture.runs().iter().any(|run| run.level == 2));
-    for item in fixture.disk.tree.range([INDEX]..[INDEX + 1]) {
+    for item in fixture.disk.tree.range([INDEX]..[INDEX + 1]).unwrap() {
         let (key, value) = item.unwrap();
         let (run, first) = piece_of(&key).unwrap();
         assert!(value.len() <= 1_024);

@@ -13,7 +13,7 @@ use super::{Model, Verdict};
 impl Model {
     /// R19.1 to R19.5, R19.12, R19.13
     pub(super) fn lose_pod(&mut self, command: &LosePod) -> Verdict {
-        if command.node.as_ref().is_some_and(|node| node.is_empty()) {
+        if command.node.as_ref().is_some_and(Name::is_empty) {
             return Err(malformed("node"));
         }
         let pod = PodRef {

@@ -153,7 +153,7 @@ fn an_ordinals_address_is_kept_by_a_later_reserve<M: Machine>() {
     fixture.reserve("s", spec(3, &["p"]));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.14", "1 10.0.0.15", "2 10.0.0.16"]);
     let Some(Row::Ordinal(row)) = fixture.row(&Key::Ordinal((set("s"), 0))) else { panic!("ordinal 0") };
-    assert_eq!(row.pod.expect("it is bound").pod.uid, "a".into());
+    assert_eq!(row.pod.expect("it is bound").pod.uid, "a");
 }
 
 /// R5.2, R6.6, R16.20
@@ -223,7 +223,7 @@ fn a_pod_bound_otherwise_keeps_its_address<M: Machine>() {
     let holds = |fixture: &Fixture<M>, address: &str, uid: &str| matches!(fixture.holder(address), Some(Holder::Pod { pod, .. }) if &*pod.uid == uid);
     assert!(holds(&fixture, "10.0.0.11", "a") && holds(&fixture, "10.0.0.12", "b"));
     let Some(Row::Ordinal(row)) = fixture.row(&Key::Ordinal((set("s"), 0))) else { panic!("ordinal 0") };
-    assert_eq!(row.pod.expect("it is bound").pod.uid, "a".into());
+    assert_eq!(row.pod.expect("it is bound").pod.uid, "a");
 }
 
 /// R9.11, R16.15, R14.6

@@ -1,0 +1,143 @@
+//! A sled tree that joins the writes of several entries into one batch.
+//!
+//! sled 0.34.7 hands its buffer to another thread for every batch (`PageCache::pin_log`), which costs more than
+//! a small entry itself. Readers see the pending writes as if sled had them.
+
+use std::collections::BTreeMap;
+use std::ops::RangeBounds;
+use std::sync::Mutex;
+
+use sled::{Batch, IVec, Iter, Tree};
+
+use super::error::StoreError;
+use super::locks::lock;
+
+/// Pending writes go to sled at the latest when their keys and values have this many bytes.
+const PENDING_BYTES: usize = 256 << 10;
+
+/// New values by key. `None` removes a key.
+pub(crate) type Writes = BTreeMap<IVec, Option<IVec>>;
+
+/// A tree, and the writes that it does not have yet.
+#[derive(Debug)]
+pub(crate) struct BufferedTree {
+    tree: Tree,
+    pending: Mutex<Pending>,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    writes: Writes,
+    /// Writes that later ones have replaced count, too.
+    bytes: usize,
+}
+
+impl BufferedTree {
+    pub(crate) fn new(tree: Tree) -> BufferedTree {
+        BufferedTree { tree, pending: Mutex::default() }
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
+        let pending = lock(&self.pending).writes.get(key).cloned();
+        pending.map_or_else(|| Ok(self.tree.get(key)?), Ok)
+    }
+
+    /// The keys and values in a range. This hands the pending writes to sled first.
+    pub(crate) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<Iter, StoreError> {
+        self.write_pending()?;
+        Ok(self.tree.range(range))
+    }
+
+    /// The last key from `first` to `last` that has the length of `last`. It may have been removed since sled got it.
+    ///
+    /// This leaves the pending writes alone. It is only right where keys are put in ascending order.
+    pub(crate) fn last_appended(&self, first: &[u8], last: &[u8]) -> Result<Option<IVec>, StoreError> {
+        let is_wanted = |key: &IVec| key.len() == last.len();
+        {
+            let pending = lock(&self.pending);
+            let mut writes = pending.writes.range(IVec::from(first)..=IVec::from(last));
+            if let Some((key, _)) = writes.rfind(|(key, value)| value.is_some() && is_wanted(key)) {
+                return Ok(Some(key.clone()));
+            }
+        }
+        Ok(self.tree.range(first..=last).keys().rfind(|key| key.as_ref().map_or(true, is_wanted)).transpose()?)
+    }
+
+    /// Makes writes that a crash leaves whole or not at all, and never without the earlier ones.
+    pub(crate) fn write(&self, writes: Writes) -> Result<(), StoreError> {
+        let mut pending = lock(&self.pending);
+        for (key, value) in writes {
+            pending.bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
+            pending.writes.insert(key, value);
+        }
+        if pending.bytes < PENDING_BYTES { Ok(()) } else { self.hand_over(&mut pending) }
+    }
+
+    /// Hands the pending writes to sled. If that fails they stay pending, so the next caller fails too.
+    pub(crate) fn write_pending(&self) -> Result<(), StoreError> {
+        self.hand_over(&mut lock(&self.pending))
+    }
+
+    fn hand_over(&self, pending: &mut Pending) -> Result<(), StoreError> {
+        if pending.writes.is_empty() {
+            return Ok(());
+        }
+        let mut batch = Batch::default();
+        for (key, value) in &pending.writes {
+            match value {
+                Some(value) => batch.insert(key, value),
+                None => batch.remove(key),
+            }
+        }
+        // After a crash, sled 0.34.7 has a batch whole or not at all (`Tree::apply_batch`).
+        self.tree.apply_batch(batch)?;
+        *pending = Pending::default();
+        Ok(())
+    }
+}
+
+impl Drop for BufferedTree {
+    fn drop(&mut self) {
+        // If this fails, the store is that of an earlier entry, as after a crash.
+        if !std::thread::panicking() {
+            drop(self.write_pending());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn writes(all: &[(&str, Option<&str>)]) -> Writes {
+        all.iter().map(|(key, value)| (IVec::from(*key), value.map(IVec::from))).collect()
+    }
+
+    #[test]
+    fn readers_see_writes_that_sled_does_not_have_yet() {
+        let db = sled::Config::new().temporary(true).open().unwrap();
+        let tree = BufferedTree::new(Tree::clone(&db));
+        tree.write(writes(&[("a1", Some("old")), ("a3", Some("old"))])).unwrap();
+        tree.write_pending().unwrap();
+        tree.write(writes(&[("a1", None), ("a5", Some("first")), ("a5-part", Some("part"))])).unwrap();
+        tree.write(writes(&[("a5", Some("second"))])).unwrap();
+        assert_eq!(
+            [b"a1", b"a3", b"a5"].map(|key| tree.get(key).unwrap()),
+            [None, Some("old".into()), Some("second".into())]
+        );
+        let last = |key: &[u8]| tree.last_appended(b"a", key).unwrap();
+        assert_eq!([last(b"a0"), last(b"a4"), last(b"a9")], [None, Some("a3".into()), Some("a5".into())]);
+        assert_eq!(db.len(), 2, "none of this has made sled write");
+        let keys: Vec<IVec> = tree.range("a".."b").unwrap().keys().map(Result::unwrap).collect();
+        assert_eq!(keys, ["a3", "a5", "a5-part"].map(IVec::from));
+    }
+
+    #[test]
+    fn what_is_pending_is_bounded() {
+        let db = sled::Config::new().temporary(true).open().unwrap();
+        let tree = BufferedTree::new(Tree::clone(&db));
+        let value = "x".repeat(1 << 10);
+        (0..PENDING_BYTES >> 10).for_each(|_| tree.write(writes(&[("a", Some(&value))])).unwrap());
+        assert_eq!(db.len(), 1);
+    }
+}
