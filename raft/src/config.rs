@@ -134,7 +134,10 @@ pub enum LogWrites {
     Queued,
     /// raft-log's thread writes and the caller waits for it. A simulation needs this, because its clock stands still
     /// while a thread outside its runtime works.
-    Awaited,
+    Awaited {
+        /// For how long the leader's own proposals stay unwritten, as on a slow disk.
+        leader_delay: Duration,
+    },
 }
 
 /// The most bytes of entries that one append carries, so that it stays below [`MESSAGE_BYTES`].

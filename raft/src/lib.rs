@@ -18,6 +18,7 @@
 //! | | `wiring` | starts openraft and gives each part what it uses |
 //! | | `replica`, `running` | the files of a replica; the parts that work within a group |
 //! | its parts | `housekeeping` | periodic work |
+//! | | `store_writer` | has the ledger's store write what was applied |
 //! | | `rules` | puts newer rules in force |
 //! | | `member_change/` | changes the members, transfers leadership, and notices a removal |
 //! | | `proposal/` | gets commands into the log |
@@ -63,6 +64,7 @@ mod snapshot;
 #[doc(hidden)]
 pub mod state_machine;
 mod status;
+mod store_writer;
 mod survey;
 mod telemetry;
 #[doc(hidden)]

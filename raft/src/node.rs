@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use holdfast_api::raft::v1::CompareResponse;
 use holdfast_api::raft::v1::peer_server::PeerServer;
 use holdfast_statemachine::{Change, Command, Ledger, Rejection, Revision, Store};
@@ -22,6 +23,7 @@ use crate::proposal::Proposed;
 use crate::replica::Replica;
 use crate::running::Running;
 use crate::status::{MemberId, MemberStatus, Phase, Role, Status};
+use crate::store_writer;
 use crate::telemetry::{Metrics, Traces};
 use crate::types::{ClusterId, NodeId};
 
@@ -40,7 +42,13 @@ impl Node {
     ///
     /// Serve [`peer_service`](Node::peer_service) at `config.address` next, because the replicas need it to form the
     /// group. Then wait for [`ready`](Node::ready).
-    pub async fn start(config: NodeConfig) -> Result<Node, Error> {
+    ///
+    /// The future is boxed, because the caller's crate would otherwise compile all of openraft again.
+    pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
+        Box::pin(Node::open(config))
+    }
+
+    async fn open(config: NodeConfig) -> Result<Node, Error> {
         let opened = tokio::task::spawn_blocking(move || Replica::open(config)).await;
         let (replica, group) = opened.map_err(|error| Error::Store(error.to_string()))??;
         let replica = Arc::new(replica);
@@ -52,6 +60,11 @@ impl Node {
                 sender.send_if_modified(|revision| std::mem::replace(revision, now) != now);
             }
         });
+        replica.tasks.spawn(store_writer::run(
+            replica.store.clone(),
+            replica.applied.clone(),
+            replica.lifecycle.clone(),
+        ));
         replica.tasks.spawn(formation::run(replica.clone(), group));
         Ok(Node { replica, revision })
     }

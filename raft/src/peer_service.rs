@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::Command;
 use holdfast_statemachine::codec::{self, Kind};
+use holdfast_statemachine::snapshot::SYNC_BYTES;
 use openraft::Snapshot;
 use openraft::raft::AppendEntriesResponse;
 use tokio::io::AsyncWriteExt;
@@ -86,7 +87,7 @@ impl PeerService {
             return Err(Status::resource_exhausted(format!("{wanted} bytes needed for a snapshot, {free:?} free")));
         }
         let mut out = tokio::fs::File::create(&file.path).await.map_err(failed)?;
-        let mut received = 0;
+        let (mut received, mut unsynced) = (0, 0);
         while let Some(part) = parts.message().await? {
             let Some(pb::snapshot_part::Part::Data(data)) = part.part else {
                 return Err(Status::invalid_argument("a second head"));
@@ -96,6 +97,11 @@ impl PeerService {
                 break;
             }
             out.write_all(&data).await.map_err(failed)?;
+            unsynced += data.len();
+            if unsynced >= SYNC_BYTES {
+                out.sync_data().await.map_err(failed)?;
+                unsynced = 0;
+            }
         }
         if received != head.size {
             return Err(Status::data_loss(format!("{received} bytes of {}", head.size)));

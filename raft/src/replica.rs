@@ -22,7 +22,7 @@ use crate::member_change::{refuse_removed, refuse_superseded};
 use crate::peer::{Inviter, Peers};
 use crate::rules::MemberBuilds;
 use crate::running::Running;
-use crate::snapshot::{SnapshotDir, Transfers};
+use crate::snapshot::{SnapshotBuilder, SnapshotDir, Transfers};
 use crate::state_machine::StateMachine;
 use crate::status::Phase;
 use crate::telemetry::Telemetry;
@@ -90,6 +90,13 @@ impl Replica {
         let store = Arc::new(open_store(&dir, &config.name, &log, &snapshots)?);
         let machine = StateMachine::new(store.clone(), snapshots.clone())?;
         let log = log.with_telemetry(machine.telemetry());
+        // openraft 0.9.25 purges a log that ends before the ledger (`StorageHelper::get_initial_state`), and expects a
+        // snapshot of what it purges. Only a disk that has lost synced records leaves such a log.
+        let newest = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
+        if log.last().max(newest) < machine.applied().borrow().log_id {
+            SnapshotBuilder { store: store.clone(), snapshots: snapshots.clone(), telemetry: machine.telemetry() }
+                .build()?;
+        }
         let peers = Peers::new(config.connect.clone(), config.timings.connect);
         if let Some(group) = &group {
             peers.set_cluster(group.cluster);

@@ -118,7 +118,10 @@ impl Applier {
             EntryPayload::Membership(membership) => {
                 tracing::info!(index = id.index, ?membership, "the members changed");
                 self.position.membership = StoredMembership::new(Some(id), membership);
-                self.advance(id)
+                let reply = self.advance(id)?;
+                // A replica that is killed now and then removed learns of that only if it knows that it was a member.
+                self.store.flush().map_err(|error| StorageIOError::apply(id, &error))?;
+                Ok(reply)
             }
             EntryPayload::Normal(proposal) if proposal.is_mark() => {
                 let reply = self.advance(id)?;

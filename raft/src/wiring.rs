@@ -48,6 +48,7 @@ impl Replica {
             node: self.node(),
             lease,
             transfers: self.transfers.clone(),
+            unsynced: self.log.unsynced(),
             heartbeat: self.config.timings.heartbeat,
             lease_time: self.config.timings.election_min,
             applied: self.applied.clone(),
@@ -94,6 +95,8 @@ impl Wiring<'_> {
 
         let tasks = &replica.tasks;
         let (applied, heartbeat) = (replica.applied.clone(), replica.config.timings.heartbeat);
+        let (unsynced, lifecycle) = (replica.log.unsynced(), replica.lifecycle.clone());
+        tasks.spawn(async move { lifecycle.fail(&format!("the log cannot be written: {}", unsynced.failure().await)) });
         tasks.spawn(batcher);
         tasks.spawn(rounds);
         tasks.spawn(leadership.clone().watch(applied, heartbeat, replica.lifecycle.clone()));

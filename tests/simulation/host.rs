@@ -30,6 +30,8 @@ pub struct View {
     pub is_leader: bool,
     /// The last index that was purged from its log.
     pub purged: u64,
+    /// The last index in its log.
+    pub last_log: u64,
     /// Why it stopped or did not start.
     pub ended: Option<String>,
     /// The requests that are complete, and their results.
@@ -75,6 +77,8 @@ pub struct World {
     pub history: History,
     /// The seed of this run.
     pub seed: u64,
+    /// For how long a leader's own proposals stay unwritten.
+    pub leader_delay: Duration,
 }
 
 /// An address that only the simulated network knows.
@@ -103,7 +107,7 @@ impl World {
         config.snapshots.keep_files = 1;
         config.disk_watermark = 1;
         config.free_space = FreeSpace::new(|_| Ok(1 << 40));
-        config.log_writes = LogWrites::Awaited;
+        config.log_writes = LogWrites::Awaited { leader_delay: self.leader_delay };
         let (network, names, index, machine) = (self.network.clone(), self.names.clone(), host.index, host.machine);
         config.connect = Connect::new(move |to| {
             let (network, names) = (network.clone(), names.clone());
@@ -273,7 +277,7 @@ async fn watch(node: Node, view: Arc<Mutex<View>>) {
         {
             let mut view = view.lock().unwrap_or_else(PoisonError::into_inner);
             (view.term, view.is_leader) = (status.term, status.role == Role::Leader);
-            view.purged = status.purged.unwrap_or(0);
+            (view.purged, view.last_log) = (status.purged.unwrap_or(0), status.last_log.unwrap_or(0));
         }
         tokio::time::sleep_until((Instant::now() + Duration::from_millis(50)).into()).await;
     }

@@ -83,6 +83,36 @@ fn a_follower_behind_a_slow_link_catches_up_while_the_log_moves_on() {
     });
 }
 
+/// A follower has acknowledged an entry, and the leader loses its power before its own sync. That follower is away at
+/// the next election, so the entry is lost. No caller was told that it is applied, and the follower has not applied it.
+#[test]
+fn an_entry_that_the_leader_has_not_synced_does_not_count_it() {
+    let cut = Link { cut: true, ..Link::default() };
+    crate::run(8, |schedule: &mut Schedule| {
+        schedule.delay_leader_syncs(Duration::from_millis(300));
+        let mut lost = 0;
+        for _ in 0..5 {
+            let (leader, follower) = schedule.formed()?;
+            let third = 3 - leader - follower;
+            schedule.set_links_between(leader, third, cut);
+            let had = schedule.last_log(follower);
+            schedule.until("the follower has new entries", |schedule| schedule.last_log(follower) > had + 1)?;
+            schedule.pass(Duration::from_millis(100))?;
+            schedule.die(leader, Death::PowerCut);
+            schedule.set_all_links(follower, cut);
+            schedule.until("the former leader runs again", |schedule| schedule.last_log(leader) > 0)?;
+            lost += usize::from(schedule.last_log(leader) < schedule.last_log(follower));
+            schedule.set_links_between(leader, third, Link::default());
+            let replaced = schedule.last_log(follower);
+            schedule.until("the other two go on", |schedule| schedule.applied(third) > replaced)?;
+            schedule.set_all_links(follower, Link::default());
+            schedule.recover()?;
+        }
+        schedule.check()?;
+        if lost == 0 { Err("the leader never lost an entry".to_owned()) } else { Ok(()) }
+    });
+}
+
 /// A restarted voter keeps its promise to the leader that it followed. It does not help to elect another one beside it.
 #[test]
 fn a_restarted_voter_elects_nobody_beside_its_leader() {

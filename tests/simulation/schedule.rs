@@ -78,6 +78,7 @@ impl Schedule {
             network: crate::network::Network::default(),
             history: crate::workload::History::default(),
             seed,
+            leader_delay: Duration::ZERO,
         };
         let outside = Machine::new(0, seed, None);
         let hosts: Vec<Host> = outside.enter(|| (0..replicas).map(|index| Host::new(index, &world, root)).collect());
@@ -106,6 +107,9 @@ impl Schedule {
     /// Makes random trouble, lets the group recover, and checks it.
     pub fn run(self) -> Report {
         self.report(|schedule| {
+            // A follower's answer takes two steps, so the leader's sync ends before it in some runs and after it in others.
+            let steps = [0, 1, 5][schedule.dice.below(3)];
+            schedule.delay_leader_syncs(STEP * steps);
             schedule.trouble()?;
             schedule.recover()?;
             schedule.check()
@@ -163,7 +167,8 @@ impl Schedule {
         checks::done(&calls) > 0
     }
 
-    fn die(&mut self, host: usize, death: Death) {
+    /// A host dies, and starts again within three seconds.
+    pub fn die(&mut self, host: usize, death: Death) {
         let again = self.now + self.dice.millis(100, 3_000);
         self.note(format!("{} dies: {death:?}; starts again at {again:?}", self.name(host)));
         self.hosts[host].die(&self.world, death);
@@ -428,6 +433,16 @@ impl Schedule {
     /// The last index that was purged from a replica's log.
     pub fn purged(&self, host: usize) -> u64 {
         self.hosts[host].view().purged
+    }
+
+    /// The last index in a replica's log; 0 while it is not running.
+    pub fn last_log(&self, host: usize) -> u64 {
+        self.hosts[host].view().last_log
+    }
+
+    /// Replicas that start from now on leave their own proposals unwritten for this long.
+    pub fn delay_leader_syncs(&mut self, delay: Duration) {
+        self.world.leader_delay = delay;
     }
 
     /// How long the simulation has run, by its own clock.

@@ -56,9 +56,10 @@ impl PreVote {
         loop {
             // Both are from one reading. openraft 0.9.25 publishes its other metrics later (`RaftCore::report_metrics`), and
             // a change that was marked as seen would wake nobody.
-            let (state, voter_sets) = {
+            let (state, leader, voter_sets) = {
                 let server = server.borrow_and_update();
-                (server.state, server.membership_config.membership().get_joint_config().clone())
+                let voter_sets = server.membership_config.membership().get_joint_config().clone();
+                (server.state, server.vote.leader_id.node_id, voter_sets)
             };
             let may_stand = state != ServerState::Leader && state != ServerState::Shutdown;
             if !may_stand || !voter_sets.iter().any(|voters| voters.contains(&self.node)) {
@@ -76,7 +77,9 @@ impl PreVote {
                 // A replica to which leadership is transferred is told to stand after the minimum at the latest. The
                 // heartbeat more lets it come first.
                 let least = self.timings.election_min + self.timings.heartbeat;
-                (silent_since, timeout) = (heard, random_between(least, self.timings.election_max));
+                let followers = voter_sets.iter().flatten().copied().filter(|voter| *voter != leader).collect();
+                let (least, most) = own_window(self.node, &followers, least, self.timings.election_max);
+                (silent_since, timeout) = (heard, random_between(least, most));
             }
             let due = if is_only_voter { silent_since } else { (silent_since + timeout).max(not_before) };
             if Instant::now() >= due {
@@ -196,7 +199,28 @@ impl PreVote {
     }
 }
 
+/// When a follower stands. The followers share the time between `least` and `most` in the order of their ids, and each
+/// uses the first quarter of its share. The rest is for its election, so that the next one need not stand.
+fn own_window(node: NodeId, followers: &BTreeSet<NodeId>, least: Duration, most: Duration) -> (Duration, Duration) {
+    let count = |nodes: usize| u32::try_from(nodes).expect("a group is small");
+    let share = most.saturating_sub(least) / count(followers.len().max(1));
+    let begin = least + share * count(followers.range(..node).count());
+    (begin, begin + share / 4)
+}
+
 /// A random time between these, so that two replicas rarely stand at the same moment.
 fn random_between(least: Duration, most: Duration) -> Duration {
     least + most.saturating_sub(least).mul_f64(rand::random())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_followers_stand_at_the_same_time() {
+        let ms = Duration::from_millis;
+        let window = |node| own_window(node, &BTreeSet::from([3, 8]), ms(1_200), ms(1_400));
+        assert_eq!([3, 8].map(window), [(ms(1_200), ms(1_225)), (ms(1_300), ms(1_325))]);
+    }
 }

@@ -8,6 +8,7 @@ use openraft::storage::LogFlushed;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::oneshot;
 
+use super::unsynced::Syncing;
 use crate::types::TypeConfig;
 
 /// Whom raft-log tells that records are on disk, or that they could not be written.
@@ -17,6 +18,8 @@ use crate::types::TypeConfig;
 pub enum Flushed {
     /// openraft, about entries. The histogram gets the time since their append began.
     Entries(LogFlushed<TypeConfig>, Instant, Histogram),
+    /// Those who wait for a leader's own proposals. The histogram is as above.
+    Proposals(Syncing, Instant, Histogram),
     /// A task.
     Task(oneshot::Sender<io::Result<()>>),
     /// A thread that may block.
@@ -29,6 +32,10 @@ impl raft_log::Callback for Flushed {
             Flushed::Entries(callback, began, seconds) => {
                 seconds.observe(began.elapsed().as_secs_f64());
                 callback.log_io_completed(result);
+            }
+            Flushed::Proposals(syncing, began, seconds) => {
+                seconds.observe(began.elapsed().as_secs_f64());
+                syncing.end(result);
             }
             // The receiver is gone if the replica is stopping.
             Flushed::Task(waiter) => drop(waiter.send(result)),

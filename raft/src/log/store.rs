@@ -1,4 +1,5 @@
-//! The log as openraft uses it. Nothing is acknowledged before it is synced.
+//! The log as openraft uses it. Nothing is acknowledged before it is synced, except a leader's own proposals: see
+//! [`Unsynced`].
 
 #![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
 
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 use super::check::check_log;
 use super::flushed::Flushed;
 use super::record::{LogTypes, RecordId, RecordPayload, RecordVote};
+use super::unsynced::Unsynced;
 use crate::config::{APPEND_BYTES, LogWrites};
 use crate::data_dir::replace_file;
 use crate::error::Error;
@@ -29,7 +31,7 @@ use crate::types::{Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
 /// The size of a log file. Purged entries are freed one file at a time.
 const FILE_BYTES: usize = 32 << 20;
 /// Entries that are kept in memory, for followers that are a little behind and for the state machine.
-const CACHE_BYTES: usize = 64 << 20;
+const CACHE_BYTES: usize = 16 << 20;
 /// The buffer with which raft-log reads the files while it opens them.
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
@@ -42,6 +44,7 @@ pub struct LogStore {
     used: PathBuf,
     /// The size on disk when the log was opened, and the bytes of entries appended since.
     appended: Arc<AtomicU64>,
+    unsynced: Unsynced,
     writes: LogWrites,
     telemetry: Arc<Telemetry>,
 }
@@ -69,7 +72,8 @@ impl LogStore {
         let appended = Arc::new(AtomicU64::new(log.on_disk_size()));
         let (dir, used) = (dir.to_owned(), used.to_owned());
         let log = Arc::new(RwLock::new(log));
-        let store = LogStore { log, dir, used, appended, writes: LogWrites::default(), telemetry: Arc::default() };
+        let (unsynced, writes, telemetry) = Default::default();
+        let store = LogStore { log, dir, used, appended, unsynced, writes, telemetry };
         if store.is_unused() && store.used.exists() {
             return Err(Error::LogLost { path: store.dir, name: name.to_owned() });
         }
@@ -99,6 +103,28 @@ impl LogStore {
             raft_log::Callback::send(flushed, result);
         }
         Ok(())
+    }
+
+    /// Begins to sync the leader's proposals from this index on, and does not wait for that.
+    fn flush_proposals(&self, log: &mut RaftLog<LogTypes>, first: u64, began: Instant) -> io::Result<()> {
+        let flushed = Flushed::Proposals(self.unsynced.begin(first), began, self.telemetry.metrics.log_sync.clone());
+        match self.writes {
+            LogWrites::Awaited { leader_delay } if !leader_delay.is_zero() => {
+                let store = self.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(leader_delay).await;
+                    // An error drops `flushed`, which reports it.
+                    drop(store.flush(&mut store.write(), true, Some(flushed)));
+                });
+                Ok(())
+            }
+            _ => self.flush(log, true, Some(flushed)),
+        }
+    }
+
+    /// The appends that are acknowledged and not synced yet.
+    pub(crate) fn unsynced(&self) -> Unsynced {
+        self.unsynced.clone()
     }
 
     /// Whether the log holds neither a vote nor an entry, and never did.
@@ -284,8 +310,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(vote.map(|vote| Vote { committed: false, ..vote }))
     }
 
-    // `save_committed` is left out. The ledger's store says what is applied, and the next leader says what is
-    // committed.
+    /// Waits until the committed entries are on this disk. openraft 0.9.25 applies them only after this call
+    /// (`RaftCore::run_command`), and stops for good if it fails.
+    ///
+    /// Nothing is saved. The ledger's store says what is applied, and the next leader says what is committed.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        let Some(committed) = committed else { return Ok(()) };
+        Ok(self.unsynced.synced(committed.index).await.map_err(|error| StorageIOError::write_logs(&error))?)
+    }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
     where
@@ -293,8 +325,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let (mut bytes, began) = (0, Instant::now());
+        let (mut first, mut are_proposals) = (None, true);
         let mut log = self.write();
         for entry in entries {
+            first.get_or_insert(entry.log_id.index);
+            // Only the replica that proposed an entry has its flag.
+            are_proposals &= matches!(entry.payload, EntryPayload::Normal(Proposal { logged: Some(_), .. }));
             if let EntryPayload::Normal(Proposal { logged, traces, .. }) = &entry.payload {
                 if let Some(logged) = logged {
                     logged.store(true, Ordering::Release);
@@ -307,8 +343,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             log.append([(RecordId(entry.log_id), payload)])
                 .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
         }
-        self.flush(&mut log, true, Some(Flushed::Entries(callback, began, self.telemetry.metrics.log_sync.clone())))
-            .map_err(|error| StorageIOError::write_logs(&error))?;
+        let flushing = if let Some(first) = first.filter(|_| are_proposals) {
+            self.flush_proposals(&mut log, first, began).map(|()| callback.log_io_completed(Ok(())))
+        } else {
+            self.flush(&mut log, true, Some(Flushed::Entries(callback, began, self.telemetry.metrics.log_sync.clone())))
+        };
+        flushing.map_err(|error| StorageIOError::write_logs(&error))?;
         self.appended.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }

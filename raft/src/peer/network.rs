@@ -19,7 +19,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotRespon
 use openraft::{AnyError, EntryPayload, Snapshot};
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::io::AsyncReadExt;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
@@ -28,6 +28,7 @@ use super::wire;
 use crate::applied::Applied;
 use crate::deadline::millis;
 use crate::leader_lease::LeaderLease;
+use crate::log::Unsynced;
 use crate::snapshot::{Transfers, set_aside_if_broken};
 use crate::telemetry::Telemetry;
 use crate::types::{Entry, LogId, Member, NodeId, Raft, SnapshotFile, TypeConfig, Vote};
@@ -40,6 +41,8 @@ const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 const BULK_BYTES: usize = 64 << 10;
 /// The most heartbeats beside bulk data that a peer has not answered yet.
 const HEARTBEATS_MAX: usize = 8;
+/// How long a new commit index waits for the next entries, with which it needs no append of its own.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 /// Makes openraft's clients, one for each peer.
 #[derive(Clone)]
@@ -51,6 +54,8 @@ pub(crate) struct Network {
     pub(crate) lease: Arc<LeaderLease>,
     /// Is told of every snapshot that is sent.
     pub(crate) transfers: Arc<Transfers>,
+    /// No peer hears of a commit index that is among these entries.
+    pub(crate) unsynced: Unsynced,
     pub(crate) heartbeat: Duration,
     /// How long a renewed lease lasts: the minimum election timeout.
     pub(crate) lease_time: Duration,
@@ -70,7 +75,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         let answers = Arc::new(AtomicBool::new(true));
         let round_trip = self.telemetry.metrics.round_trip(&member.name);
         let peer = Peer { network: self.clone(), address: member.address.clone(), target, answers, round_trip };
-        PeerNetwork { peer, on_its_way: None }
+        PeerNetwork { peer, on_its_way: None, accepted: None, delayed: None }
     }
 }
 
@@ -79,6 +84,10 @@ pub struct PeerNetwork {
     peer: Peer,
     /// The append that is on its way to the peer, if there is one.
     on_its_way: Option<AppendOnItsWay>,
+    /// The vote and the last entry of the latest append, if that had entries and the peer accepted them.
+    accepted: Option<(Vote, Option<LogId>)>,
+    /// Dropping this withdraws a commit index that waits to be sent.
+    delayed: Option<oneshot::Sender<()>>,
 }
 
 /// One peer.
@@ -112,6 +121,21 @@ struct AppendOnItsWay {
 type RpcError<E = RaftError<NodeId>> = RPCError<NodeId, Member, E>;
 
 impl PeerNetwork {
+    /// Sends an append without entries after [`COMMIT_DELAY`], unless another append comes first.
+    ///
+    /// openraft 0.9.25 follows each commit with such an append, and the next entries wait for its answer
+    /// (`ReplicationCore::process_event`). That doubles the calls of a busy leader.
+    fn send_later(&mut self, request: AppendEntriesRequest<TypeConfig>) {
+        let (peer, (delayed, withdrawn)) = (self.peer.clone(), oneshot::channel());
+        self.delayed = Some(delayed);
+        tokio::spawn(async move {
+            if tokio::time::timeout(COMMIT_DELAY, withdrawn).await.is_err() {
+                // If this fails, the next heartbeat has the commit index, and openraft gets its answer.
+                drop(tokio::time::timeout(peer.network.lease_time, peer.append(request, Size::Small)).await);
+            }
+        });
+    }
+
     /// Sends an append, or waits for the answer to the one that is on its way already. Heartbeats go on beside a bulk
     /// append.
     async fn append(
@@ -196,6 +220,10 @@ impl Peer {
         request: AppendEntriesRequest<TypeConfig>,
         size: Size,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+        if let Some(commit) = request.leader_commit {
+            let synced = self.network.unsynced.synced(commit.index).await;
+            synced.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
+        }
         let term = request.vote.leader_id.term;
         let sent = Instant::now();
         if self.network.lease.is_silent(term, sent) {
@@ -369,8 +397,20 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+        let (vote, last) = (request.vote, request.entries.last().map(|entry| entry.log_id));
+        if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
+            // This says only what the peer has just said itself. It confirms no read, because openraft 0.9.25 makes new
+            // clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
+            self.send_later(request);
+            return Ok(AppendEntriesResponse::Success);
+        }
+        self.delayed = None;
         // There is no timeout here, because openraft bounds the time of this call itself.
-        self.append(request).await
+        let response = self.append(request).await?;
+        if last.is_some() && response.is_success() {
+            self.accepted = Some((vote, last));
+        }
+        Ok(response)
     }
 
     async fn vote(

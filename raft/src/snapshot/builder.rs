@@ -25,7 +25,7 @@ pub struct SnapshotBuilder {
 impl SnapshotBuilder {
     /// The snapshot holds the rows as they are when the scan begins. The store keeps the old values of rows that change
     /// meanwhile, up to a bound, and beyond that bound another scan begins.
-    fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
+    pub(crate) fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
         let (part, began) = (self.snapshots.new_part(), Instant::now());
         loop {
             match self.store.begin_snapshot().write_to(&part.path) {

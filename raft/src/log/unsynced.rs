@@ -1,0 +1,105 @@
+//! The entries that a leader replicates while it syncs them.
+//!
+//! openraft 0.9.25 replicates an entry only after the log has acknowledged it (`RaftCore::run_command`), so a write would
+//! wait for two syncs in series. The log therefore acknowledges the leader's own proposals at once. openraft then counts
+//! the leader for the quorum too early, and may take an entry for committed that only one follower has on disk.
+//!
+//! That is safe as long as nobody acts on this commit index before the sync. It leaves openraft in two ways, and both
+//! wait for [`Unsynced::synced`]: entries are applied, and appends tell it to peers. `docs/replication.md` has the
+//! whole argument.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use tokio::sync::watch;
+
+/// The appends that the log has acknowledged and not synced yet. All clones are one.
+#[derive(Clone, Debug, Default)]
+pub struct Unsynced(watch::Sender<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The first index of each append.
+    firsts: BTreeSet<u64>,
+    /// Why a sync failed. Its append stays in `firsts`.
+    failure: Option<String>,
+}
+
+/// The sync of one append. It has failed if this is dropped before it has ended. chunked-wal 0.2.3 drops what is queued
+/// behind a write that fails (`FlushWorker::run_inner`).
+#[derive(Debug)]
+pub struct Syncing {
+    unsynced: Unsynced,
+    first: u64,
+    result: Option<io::Result<()>>,
+}
+
+impl Syncing {
+    pub(super) fn end(mut self, result: io::Result<()>) {
+        self.result = Some(result);
+    }
+}
+
+impl Drop for Syncing {
+    fn drop(&mut self) {
+        self.unsynced.0.send_modify(|state| match self.result.take() {
+            Some(Ok(())) => drop(state.firsts.remove(&self.first)),
+            Some(Err(error)) => state.failure = Some(error.to_string()),
+            None => drop(state.failure.get_or_insert_with(|| "an earlier write has failed".to_owned())),
+        });
+    }
+}
+
+impl Unsynced {
+    /// The append that begins at this index is about to be acknowledged.
+    pub(super) fn begin(&self, first: u64) -> Syncing {
+        // Nobody waits for this.
+        self.0.send_if_modified(|state| {
+            state.firsts.insert(first);
+            false
+        });
+        Syncing { unsynced: self.clone(), first, result: None }
+    }
+
+    /// Resolves with the reason once a sync has failed. openraft hears of that only if the entry is committed.
+    pub(crate) async fn failure(&self) -> String {
+        let mut state = self.0.subscribe();
+        let state = state.wait_for(|state| state.failure.is_some()).await;
+        state.ok().and_then(|state| state.failure.clone()).expect("`self` keeps the channel open")
+    }
+
+    /// Waits until all acknowledged entries up to this index are on disk. Fails for good once a sync has failed.
+    pub(crate) async fn synced(&self, index: u64) -> io::Result<()> {
+        let is_synced = |state: &State| state.firsts.first().is_none_or(|first| *first > index);
+        let mut state = self.0.subscribe();
+        let state = state.wait_for(|state| state.failure.is_some() || is_synced(state)).await;
+        state.map_err(io::Error::other)?.failure.clone().map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn an_index_waits_for_every_append_up_to_it_and_a_failure_ends_all_waits() {
+        let unsynced = Unsynced::default();
+        let synced = |index| unsynced.synced(index).now_or_never().map(|result| result.is_ok());
+        let [five, seven] = [5, 7].map(|first| unsynced.begin(first));
+        assert_eq!([4, 5, 7].map(synced), [Some(true), None, None]);
+        five.end(Ok(()));
+        assert_eq!([6, 7].map(synced), [Some(true), None]);
+        seven.end(Err(io::Error::other("the disk is full")));
+        assert_eq!([7, 8].map(synced), [Some(false); 2]);
+        assert_eq!(unsynced.failure().now_or_never().as_deref(), Some("the disk is full"));
+    }
+
+    #[test]
+    fn a_sync_that_is_dropped_has_failed() {
+        let unsynced = Unsynced::default();
+        drop(unsynced.begin(5));
+        assert!(matches!(unsynced.synced(5).now_or_never(), Some(Err(_))));
+    }
+}
