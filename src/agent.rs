@@ -208,11 +208,11 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         gateway: args.gateway.options(),
         metrics_listen: args.metrics_listen,
     };
-    let stop = async {
+    let stop = async move {
         let signal = signals.next().await;
         info!(signal, "stopping");
     };
-    holdfast_node::run(options, stop).await?;
+    holdfast_node::run(options, Box::pin(stop)).await?;
     info!("stopped");
     Ok(())
 }

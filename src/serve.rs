@@ -65,11 +65,10 @@ pub async fn run(flags: Flags) -> Result<(), Failure> {
     let node = Node::start(node_config).await.map_err(|error| Failure::Replica(error.to_string()))?;
     info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), "started");
     let (stop, mut stopping) = watch::channel(false);
+    // An error means that the sender is gone, which also stops the server.
+    let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
     let mut serving =
-        tokio::spawn(server::serve(node.clone(), kubernetes.clone(), security.clone(), listener, async move {
-            // An error means that the sender is gone, which also stops the server.
-            drop(stopping.wait_for(|stop| *stop).await);
-        }));
+        tokio::spawn(server::serve(node.clone(), kubernetes.clone(), security.clone(), listener, stopped));
     let credentials = security.as_ref().map(|security| security.credentials.clone());
     let refreshed = config.security.zip(security).map(|(files, security)| tokio::spawn(files.refresh(security)));
     let archive = config.archive.map(|options| Archiver::spawn(node.clone(), options));

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +55,13 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
 
 /// Runs the agent until it cannot go on, or until `stop` resolves. It may also be killed at any moment: that costs only
 /// the lease which it would have left to its successor.
-pub async fn run(options: Options, stop: impl Future<Output = ()>) -> io::Result<()> {
+///
+/// The futures are boxed, so that the agent is compiled in this crate, and not in the caller's.
+pub fn run(options: Options, stop: Pin<Box<dyn Future<Output = ()>>>) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
+    Box::pin(run_until(options, stop))
+}
+
+async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Result<()> {
     let Options { node, replicas, data_dir, run_dir, add_wait, installation, mut gateway, metrics_listen } = options;
     let (machine, boot) = (Claim::take(&data_dir, "machine")?, Claim::take(&run_dir, "boot")?);
     let agent = AgentId { node, machine: machine.id.clone() + &hardware(), boot: boot.id.clone() };

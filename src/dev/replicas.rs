@@ -89,10 +89,9 @@ impl Replicas {
             self.bridges.spawn(bridge.run(node.clone()));
         }
         let mut stopping = self.stop.subscribe();
-        self.servers.push(tokio::spawn(server::serve(node.clone(), status, None, listener, async move {
-            // An error means that the sender is gone, which also stops the server.
-            drop(stopping.wait_for(|stop| *stop).await);
-        })));
+        // An error means that the sender is gone, which also stops the server.
+        let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
+        self.servers.push(tokio::spawn(server::serve(node.clone(), status, None, listener, stopped)));
         self.nodes.push(node);
         Ok(())
     }

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::middleware;
+use futures::future::BoxFuture;
 use holdfast_api::FILE_DESCRIPTOR_SET;
 use holdfast_api::connection::WINDOW_BYTES;
 use holdfast_api::tls::Credentials;
@@ -95,7 +96,19 @@ pub struct Security {
 ///
 /// `kubernetes`: the bridge beside the replica, if there is one. `security`: without it, connections are in plain text,
 /// and whoever reaches the listener may do everything.
-pub async fn serve(
+///
+/// The futures are boxed, so that the server is compiled here, and not again for each caller.
+pub fn serve(
+    node: Node,
+    kubernetes: Option<Kubernetes>,
+    security: Option<Security>,
+    listener: TcpListener,
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(serve_node(node, kubernetes, security, listener, shutdown))
+}
+
+async fn serve_node(
     node: Node,
     kubernetes: Option<Kubernetes>,
     security: Option<Security>,

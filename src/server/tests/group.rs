@@ -41,7 +41,7 @@ async fn group() -> Vec<Member> {
         let (stop, stopped) = oneshot::channel::<()>();
         let served = node.clone();
         let done = tokio::spawn(async move {
-            serve(served, None, None, listener, async { drop(stopped.await) })
+            serve(served, None, None, listener, Box::pin(async { drop(stopped.await) }))
                 .await
                 .expect("it serves until it is told to stop");
         });
