@@ -1,5 +1,9 @@
 //! What a grant costs a replica after it is committed: the ledger applies it, and sled stores it with its history and
-//! the digest. Other measurements are the cost of a question about a long history, and how long the ledger is locked.
+//! the digest. Other measurements are the cost of a question about a long history, how long the ledger is locked, and
+//! the memory of a million rows.
+
+#[path = "store/million.rs"]
+mod million;
 
 use std::fs;
 use std::net::IpAddr;
@@ -8,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput, criterion_group};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels, Observe, Observed,
     Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, Rebalance, ReleaseGrant,
@@ -17,6 +21,10 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Action, Command, Entry, PoolId, PoolKind, Source, Store};
+
+/// That of the replicas.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn entry(index: u64, actions: impl IntoIterator<Item = Action>) -> Entry {
     let commands = actions.into_iter().map(|action| Command { source: Source::Api, only_in_term: None, action });
@@ -234,7 +242,7 @@ fn bytes_below(dir: &Path) -> u64 {
 }
 
 fn history(_: &mut Criterion) {
-    for changes in [100_000, 1_000_000] {
+    for changes in [100_000, 1_000_000, 10_000_000] {
         if is_asked_for(&format!("history of {changes} changes")) {
             history_of(changes);
         }
@@ -449,5 +457,15 @@ fn longest_hold(_: &mut Criterion) {
     println!("longest hold of the lock: by writers {longest:?}, by readers {by_readers:?}");
 }
 
-criterion_group!(benches, apply, whole, history, longest_hold);
-criterion_main!(benches);
+fn millions(_: &mut Criterion) {
+    million::KINDS.into_iter().filter(|kind| is_asked_for(&format!("a million {kind}"))).for_each(million::measure);
+}
+
+criterion_group!(benches, apply, whole, history, longest_hold, millions);
+
+fn main() {
+    match std::env::var_os(million::OPEN) {
+        Some(path) => million::open(Path::new(&path)),
+        None => benches(),
+    }
+}

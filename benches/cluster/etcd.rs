@@ -1,12 +1,11 @@
 //! Three members of etcd with its default settings. The messages are those of `etcdserverpb/rpc.proto`, with only the
 //! fields that are used here.
 
+use holdfast_api::Access;
 use prost::Message;
-use tonic::Request;
-use tonic::client::Grpc;
-use tonic::transport::{Channel, Endpoint};
-use tonic_prost::ProstCodec;
 
+use crate::bare::BareClient;
+use crate::certificates::Certificates;
 use crate::fixtures::{Process, free_addresses};
 use crate::group::eventually;
 use crate::load::{Load, Measured, Writer};
@@ -34,31 +33,23 @@ struct ResponseHeader {
     member_id: u64,
 }
 
-struct Client(Grpc<Channel>);
+struct Putting(BareClient);
 
-impl Client {
-    fn new(url: &str) -> Client {
-        Client(Grpc::new(Endpoint::from_shared(url.to_owned()).expect("a URL").connect_lazy()))
-    }
-
-    async fn call<A: Message + Default + 'static>(&mut self, path: &str, request: impl Message + 'static) -> Option<A> {
-        self.0.ready().await.ok()?;
-        let answer = self.0.unary(Request::new(request), path.parse().expect("a path"), ProstCodec::default()).await;
-        Some(answer.ok()?.into_inner())
-    }
-}
-
-impl Writer for Client {
+impl Writer for Putting {
     async fn write(&mut self, key: String) -> bool {
-        self.call("/etcdserverpb.KV/Put", PutRequest { key, value: "10.100.100.100".to_owned() }).await == Some(())
+        self.0.call("/etcdserverpb.KV/Put", PutRequest { key, value: "10.100.100.100".to_owned() }).await == Some(())
     }
 }
 
-/// Starts the members, and measures their puts.
-pub async fn measure(load: Load) -> Measured {
+/// Starts the members, and measures their puts. With `tls`, all connections have certificates at both ends.
+pub async fn measure(load: Load, tls: bool) -> Measured {
     let programs = Programs::find().unwrap_or_else(|why| panic!("{why}"));
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let urls: Vec<_> = free_addresses(6).iter().map(|address| format!("http://{address}")).collect();
+    let addresses = free_addresses(6);
+    let certificates = tls.then(|| Certificates::new(addresses.iter()));
+    let access = certificates.as_ref().map_or_else(Access::default, Certificates::access);
+    let scheme = if tls { "https" } else { "http" };
+    let urls: Vec<_> = addresses.iter().map(|address| format!("{scheme}://{address}")).collect();
     let (clients, peers) = urls.split_at(3);
     let all = [0, 1, 2].map(|number| format!("m{number}={}", peers[number])).join(",");
     let members = [0, 1, 2].map(|number| {
@@ -66,11 +57,18 @@ pub async fn measure(load: Load) -> Measured {
         etcd.args(["--name", &format!("m{number}"), "--initial-cluster", &all, "--log-level=error"]);
         etcd.args(["--listen-client-urls", &clients[number], "--advertise-client-urls", &clients[number]]);
         etcd.args(["--listen-peer-urls", &peers[number], "--initial-advertise-peer-urls", &peers[number]]);
+        if let Some(certificates) = &certificates {
+            // With one TLS port for both, etcd passes gRPC through Go's slower HTTP server.
+            let http = format!("https://{}", free_addresses(1)[0]);
+            etcd.args(["--listen-client-http-urls", &http]);
+            etcd.args(certificates.options("")).args(certificates.options("peer-"));
+        }
         Process::start(etcd.current_dir(&directory))
     });
+    let connect = |number: usize| BareClient::new(&addresses[number], &access);
     let leader = eventually("etcd has a leader", async || {
-        for (number, url) in clients.iter().enumerate() {
-            let status: StatusResponse = Client::new(url).call("/etcdserverpb.Maintenance/Status", ()).await?;
+        for number in 0..3 {
+            let status: StatusResponse = connect(number).call("/etcdserverpb.Maintenance/Status", ()).await?;
             if status.header?.member_id == status.leader {
                 return Some(number);
             }
@@ -78,5 +76,5 @@ pub async fn measure(load: Load) -> Measured {
         None
     })
     .await;
-    load.run(|| Client::new(&clients[leader]), members.each_ref().map(Process::id), leader).await
+    load.run(|| Putting(connect(leader)), members.each_ref().map(Process::id), leader).await
 }

@@ -3,10 +3,19 @@
 #![allow(clippy::cast_precision_loss, reason = "for people to read")]
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use holdfast_api::Client;
+use tokio::task::JoinHandle;
 
+use crate::ask::{grant, only, propose};
+
+/// The pool from which addresses are granted.
+pub const POOL: &str = "bench";
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// A client with a connection of its own.
@@ -20,6 +29,8 @@ pub trait Writer: Send + 'static {
 pub struct Load {
     pub clients: usize,
     pub time: Duration,
+    /// How long a client waits after each answer.
+    pub pause: Duration,
 }
 
 /// The result of one run.
@@ -30,6 +41,10 @@ pub struct Measured {
     pub failed: u64,
     /// Microseconds of CPU for one write, by the role of the process and the name of the thread.
     pub cpu_us: BTreeMap<String, f64>,
+    /// The mean microseconds of the steps of a write, if the group tells them.
+    pub steps_us: Vec<(String, f64)>,
+    /// How many terms began meanwhile, if the group tells it.
+    pub elections: Option<u64>,
 }
 
 impl Load {
@@ -37,7 +52,8 @@ impl Load {
     pub async fn run<W: Writer>(self, connect: impl Fn() -> W, processes: [u32; 3], leader: usize) -> Measured {
         let begin = Instant::now() + WARM_UP;
         let end = begin + self.time;
-        let clients = (0..self.clients).map(|number| tokio::spawn(write_until(connect(), number, begin, end)));
+        let clients =
+            (0..self.clients).map(|number| tokio::spawn(write_until(connect(), number, begin..end, self.pause)));
         let clients: Vec<_> = clients.collect();
         tokio::time::sleep_until(begin.into()).await;
         let before = cpu_nanos(processes, leader);
@@ -53,22 +69,72 @@ impl Load {
             (threads, used as f64 / 1e3 / writes)
         });
         let [p50_ms, p99_ms] = [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3);
-        Measured { per_second: writes / self.time.as_secs_f64(), p50_ms, p99_ms, failed, cpu_us: cpu_us.collect() }
+        let (per_second, cpu_us) = (writes / self.time.as_secs_f64(), cpu_us.collect());
+        Measured { per_second, p50_ms, p99_ms, failed, cpu_us, steps_us: Vec::new(), elections: None }
     }
 }
 
-/// Returns the latencies of the writes that are answered between `begin` and `end`, and how many writes failed.
-async fn write_until(mut writer: impl Writer, number: usize, begin: Instant, end: Instant) -> (Histogram<u64>, u64) {
+/// Returns the latencies of the writes that are answered within this time, and how many writes failed.
+async fn write_until(
+    mut writer: impl Writer,
+    number: usize,
+    time: Range<Instant>,
+    pause: Duration,
+) -> (Histogram<u64>, u64) {
     let (mut latencies, mut failed) = (histogram(), 0);
-    for call in (0..u64::MAX).take_while(|_| Instant::now() < end) {
+    for call in (0..u64::MAX).take_while(|_| Instant::now() < time.end) {
         let asked = Instant::now();
         if !writer.write(format!("vm-{number}-{call}")).await {
             failed += 1;
-        } else if (begin..end).contains(&Instant::now()) {
+        } else if time.contains(&Instant::now()) {
             latencies.saturating_record(u64::try_from(asked.elapsed().as_micros()).expect("less than an hour"));
         }
+        rest(pause).await;
     }
     (latencies, failed)
+}
+
+/// tokio's shortest sleep takes a millisecond.
+async fn rest(pause: Duration) {
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Clients that ask for addresses until they are stopped, and repeat each call until it is answered.
+pub struct Asking {
+    stop: Arc<AtomicBool>,
+    clients: Vec<JoinHandle<Duration>>,
+}
+
+impl Asking {
+    /// `round` is a part of the owners' names.
+    pub fn start(clients: Vec<Client>, round: u32, pause: Duration) -> Asking {
+        let stop = Arc::new(AtomicBool::new(false));
+        let ask = |(number, client): (usize, Client)| {
+            let stop = stop.clone();
+            tokio::spawn(async move {
+                let mut longest = Duration::ZERO;
+                for call in (0..u64::MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                    let (asked, owner) = (Instant::now(), format!("vm-{round}-{number}-{call}"));
+                    let answer = client.propose_repeatedly(propose([grant(&owner, POOL, None)])).await;
+                    only(answer.expect("no call fails")).expect("there are enough addresses");
+                    longest = longest.max(asked.elapsed());
+                    rest(pause).await;
+                }
+                longest
+            })
+        };
+        let clients = clients.into_iter().enumerate().map(ask).collect();
+        Asking { stop, clients }
+    }
+
+    /// Returns how long the longest call took.
+    pub async fn stop(self) -> Duration {
+        self.stop.store(true, Ordering::Relaxed);
+        let longest = futures::future::try_join_all(self.clients).await.expect("no call fails");
+        longest.into_iter().max().unwrap_or_default()
+    }
 }
 
 /// A histogram of microseconds, up to a minute.
