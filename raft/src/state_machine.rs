@@ -119,7 +119,7 @@ impl Applier {
                 tracing::info!(index = id.index, ?membership, "the members changed");
                 self.position.membership = StoredMembership::new(Some(id), membership);
                 let reply = self.advance(id)?;
-                // A replica that is killed now and then removed learns of that only if it knows that it was a member.
+                // A replica that is removed while it is down notices that only if its store says that it was a member.
                 self.store.flush().map_err(|error| StorageIOError::apply(id, &error))?;
                 Ok(reply)
             }

@@ -10,8 +10,8 @@ use super::{Store, index};
 use crate::{Applied, Entry, Ledger};
 
 impl Store {
-    /// Applies an entry to the ledger and writes what it changed, with the caller's position, in one batch.
-    /// After an error the store takes no more writes.
+    /// Applies an entry to the ledger and writes what it changed, with the caller's position, as one whole.
+    /// That survives the process after [`Store::flush`]. After an error the store takes no more writes.
     pub fn apply(&self, entry: &Entry, position: &[u8]) -> Result<Applied, StoreError> {
         self.apply_with(position, |ledger| ledger.apply(entry))
     }
