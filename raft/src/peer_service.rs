@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::election::{JUST_STARTED, LeaderTime};
-use crate::error::{ProposeError, ReadError};
+use crate::error::{Error, ProposeError, ReadError};
 use crate::formation;
 use crate::member_change::{Made, MemberChange};
 use crate::peer::{refusal, wire};
@@ -208,7 +208,9 @@ impl pb::peer_server::Peer for PeerService {
         // installed the snapshot (see `StateMachine::install_snapshot`). Keeping it is right even if its leader is
         // deposed: it holds committed entries only.
         let applied = replica.applied.borrow().index();
-        let kept = replica.snapshots.keep(&file, &meta, applied);
+        let (snapshots, kept_meta) = (replica.snapshots.clone(), meta.clone());
+        let kept = tokio::task::spawn_blocking(move || snapshots.keep(&file, &kept_meta, applied)).await;
+        let kept = kept.map_err(|panicked| Error::Store(panicked.to_string())).flatten();
         let file = kept.map_err(|error| Status::internal(error.to_string()))?;
         // There is nothing left to remove under the former name.
         drop(part);

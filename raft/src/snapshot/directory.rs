@@ -18,7 +18,10 @@ use crate::types::{SnapshotFile, SnapshotMeta};
 pub(crate) struct SnapshotDir {
     dir: PathBuf,
     keep: usize,
+    /// Tasks of the runtime read this, so it is never locked while the disk works.
     newest: Mutex<Option<(SnapshotMeta, SnapshotFile)>>,
+    /// Locked while files get their final names or are removed.
+    keeping: Mutex<()>,
     next_part: AtomicU64,
 }
 
@@ -47,7 +50,8 @@ impl SnapshotDir {
                 }
             }
         }
-        Ok(SnapshotDir { dir: dir.to_owned(), keep, newest: Mutex::new(found), next_part: AtomicU64::new(0) })
+        let (newest, keeping) = (Mutex::new(found), Mutex::default());
+        Ok(SnapshotDir { dir: dir.to_owned(), keep, newest, keeping, next_part: AtomicU64::new(0) })
     }
 
     /// The newest snapshot.
@@ -74,6 +78,8 @@ impl SnapshotDir {
     ///
     /// `applied` is the last index that the ledger has applied. A snapshot beyond it is never removed, because it may be
     /// waiting to be installed. A former leader and a new one can each send one at the same time.
+    ///
+    /// This blocks: removing a large file takes some tenths of a second.
     pub(crate) fn keep(
         &self,
         part: &SnapshotFile,
@@ -81,12 +87,12 @@ impl SnapshotDir {
         applied: Option<u64>,
     ) -> Result<SnapshotFile, Error> {
         let path = self.dir.join(format!("{}.{WHOLE}", meta.snapshot_id));
-        let mut newest = self.lock();
+        let _keeping = self.keeping.lock().unwrap_or_else(PoisonError::into_inner);
         std::fs::rename(&part.path, &path).map_err(Error::io("rename", &part.path))?;
         sync_parent(&path).map_err(Error::io("sync", &self.dir))?;
         let file = SnapshotFile { path };
-        if newest.as_ref().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
-            *newest = Some((meta.clone(), file.clone()));
+        if self.newest().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
+            *self.lock() = Some((meta.clone(), file.clone()));
         }
         let (whole, broken) = (self.with_extension(WHOLE)?, self.with_extension(BROKEN)?);
         let superseded = whole.iter().rev().skip(self.keep).filter(|old| index_of(old) <= applied);
