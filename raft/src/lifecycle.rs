@@ -54,6 +54,14 @@ impl Lifecycle {
         });
     }
 
+    /// The replica cannot go on, because it has failed to write `what`.
+    pub(crate) fn fail_to_write(&self, what: &str, why: &str) {
+        self.fail(&format!(
+            "{what} cannot be written: {why}; make room on the data directory's disk or repair it, and start the replica \
+             again"
+        ));
+    }
+
     /// Resolves with the reason once the replica cannot go on.
     pub(crate) async fn failure(&self) -> String {
         let mut failure = self.failure.subscribe();

@@ -23,6 +23,6 @@ pub(crate) async fn run(store: Arc<Store>, mut applied: watch::Receiver<Applied>
             Ok(Err(error)) => error.to_string(),
             Err(panicked) => panicked.to_string(),
         };
-        return lifecycle.fail(&format!("the ledger's store cannot be written: {why}"));
+        return lifecycle.fail_to_write("the ledger's store", &why);
     }
 }

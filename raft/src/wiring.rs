@@ -96,7 +96,7 @@ impl Wiring<'_> {
         let tasks = &replica.tasks;
         let (applied, heartbeat) = (replica.applied.clone(), replica.config.timings.heartbeat);
         let (unsynced, lifecycle) = (replica.log.unsynced(), replica.lifecycle.clone());
-        tasks.spawn(async move { lifecycle.fail(&format!("the log cannot be written: {}", unsynced.failure().await)) });
+        tasks.spawn(async move { lifecycle.fail_to_write("the log", &unsynced.failure().await) });
         tasks.spawn(batcher);
         tasks.spawn(rounds);
         tasks.spawn(leadership.clone().watch(applied, heartbeat, replica.lifecycle.clone()));

@@ -113,6 +113,27 @@ fn an_entry_that_the_leader_has_not_synced_does_not_count_it() {
     });
 }
 
+/// A new commit index waits for the next entries. If none come, it does not wait for the next heartbeat.
+#[test]
+fn followers_learn_of_the_last_commit_before_the_next_heartbeat() {
+    crate::run(9, |schedule: &mut Schedule| {
+        let (leader, follower) = schedule.formed()?;
+        schedule.stop_clients();
+        schedule.pass(Duration::from_secs(4))?;
+        for number in 0..10 {
+            let before = schedule.applied(leader);
+            schedule.write_on(leader, &format!("last-{number}"), 1, Duration::from_secs(5));
+            schedule.until("the leader applies it", |schedule| schedule.applied(leader) > before)?;
+            let committed = schedule.applied(leader);
+            schedule.pass(Duration::from_millis(60))?;
+            if schedule.applied(follower) < committed {
+                return Err(format!("the follower has not applied entry {committed}"));
+            }
+        }
+        Ok(())
+    });
+}
+
 /// A restarted voter keeps its promise to the leader that it followed. It does not help to elect another one beside it.
 #[test]
 fn a_restarted_voter_elects_nobody_beside_its_leader() {
