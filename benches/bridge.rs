@@ -8,7 +8,7 @@
 //!
 //! etcd, kube-apiserver, kube-controller-manager (which makes the Pods), three replicas and this program share the
 //! machine. Objects are created one after the other. A time begins with the call that creates an object and ends with
-//! the event of this program's own watch.
+//! the event of this program's own watch. `--steps` also says where the time of a StatefulSet goes.
 
 #![allow(dead_code, unused_imports, reason = "the tests use all of it")]
 
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use futures::StreamExt;
 use holdfast_api::Client;
-use holdfast_api::v1::StatusRequest;
+use holdfast_api::v1::{StatusRequest, WatchRequest};
 use kube::core::DynamicObject;
 use kube::runtime::watcher::{self, Event, watcher};
 use serde_json::{Value, json};
@@ -58,6 +58,9 @@ struct Options {
     /// Egresses in a run.
     #[arg(long, value_delimiter = ',', default_value = "200,1000")]
     egresses: Vec<usize>,
+    /// Also watch the ledger, and print the steps between the creation of a StatefulSet and its status.
+    #[arg(long)]
+    steps: bool,
     /// Measure only this, once.
     #[arg(long)]
     only: Option<Only>,
@@ -98,7 +101,7 @@ async fn main() {
     for &count in &options.sets {
         let mut runs = Vec::new();
         for _ in 0..options.runs {
-            runs.push(reservations(count).await);
+            runs.push(reservations(count, options.steps).await);
         }
         print(&format!("{count} StatefulSets of {REPLICAS}, to IPPool.status"), &runs);
     }
@@ -233,7 +236,29 @@ fn run(created: &BTreeMap<String, Instant>, last_created: Instant, seen: &BTreeM
     }
 }
 
-async fn reservations(count: usize) -> Run {
+/// When a watch of the ledger first showed an address of each of `count` StatefulSets.
+async fn reserved(client: Client, count: usize) -> BTreeMap<String, Instant> {
+    let mut watch = client.watch(WatchRequest { after_revision: Some(0), ..WatchRequest::default() });
+    let mut first = BTreeMap::new();
+    while first.len() < count {
+        let changes = watch.next().await.expect("the group is whole").changes;
+        for holder in changes.into_iter().filter_map(|change| change.holder) {
+            first.entry(holder.name).or_insert_with(Instant::now);
+        }
+    }
+    first
+}
+
+/// Prints the times of the StatefulSet whose wait is the median.
+fn print_steps(created: &BTreeMap<String, Instant>, steps: [(&str, &BTreeMap<String, Instant>); 3]) {
+    let mut names: Vec<&String> = created.keys().collect();
+    names.sort_by_key(|name| steps[2].1[*name] - created[*name]);
+    let name = names[names.len() / 2];
+    let steps = steps.map(|(what, times)| format!("{what} after {} ms", (times[name] - created[name]).as_millis()));
+    println!("  {name}: {}", steps.join(", "));
+}
+
+async fn reservations(count: usize, steps: bool) -> Run {
     let harness = harness().await;
     let namespace = harness.namespace("bench").await;
     let (mut told, watching) = seen(&harness.api, Kind::IpPool);
@@ -253,14 +278,21 @@ async fn reservations(count: usize) -> Run {
         held.into_iter().filter(|(_, held)| *held == REPLICAS).map(|(name, _)| name).collect()
     };
     let watching_all = tokio::spawn(async move { all(&mut told, count, whole).await });
-    let mut created = BTreeMap::new();
+    let ledger = Client::new(&harness.group.endpoints).expect("there are endpoints");
+    let reserving = steps.then(|| tokio::spawn(reserved(ledger, count)));
+    let (mut created, mut answered) = (BTreeMap::new(), BTreeMap::new());
     for at in 0..count {
         let name = format!("set-{at:04}");
         created.insert(name.clone(), Instant::now());
         harness.api.create(Kind::StatefulSet, &set(&namespace, &name, REPLICAS, "bench")).await;
+        answered.insert(name, Instant::now());
     }
     let last_created = Instant::now();
     let seen = watching_all.await.expect("all are seen");
+    if let Some(reserving) = reserving {
+        let reserved = tokio::time::timeout(PATIENCE, reserving).await.expect("all are reserved").expect("it ends");
+        print_steps(&created, [("created", &answered), ("in the ledger", &reserved), ("in the status", &seen)]);
+    }
     watching.abort();
     run(&created, last_created, &seen)
 }
