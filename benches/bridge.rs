@@ -258,6 +258,15 @@ fn print_steps(created: &BTreeMap<String, Instant>, steps: [(&str, &BTreeMap<Str
     println!("  {name}: {}", steps.join(", "));
 }
 
+/// Prints how long the API server took over the writes of a pool's status, by its own record of requests.
+fn print_writes(requests: &[Value]) {
+    let time = |request: &Value, field: &str| request[field].as_str()?.parse::<jiff::Timestamp>().ok();
+    let took = |it: &Value| Some(time(it, "stageTimestamp")?.duration_since(time(it, "requestReceivedTimestamp")?));
+    let writes = requests.iter().filter(|it| it["verb"] == "update" && it["objectRef"]["resource"] == "ippools");
+    let millis: Vec<i128> = writes.filter_map(took).map(|took| took.as_millis()).collect();
+    println!("  the API server took {} ms over the writes of the status: {millis:?}", millis.iter().sum::<i128>());
+}
+
 async fn reservations(count: usize, steps: bool) -> Run {
     let harness = harness().await;
     let namespace = harness.namespace("bench").await;
@@ -280,6 +289,7 @@ async fn reservations(count: usize, steps: bool) -> Run {
     let watching_all = tokio::spawn(async move { all(&mut told, count, whole).await });
     let ledger = Client::new(&harness.group.endpoints).expect("there are endpoints");
     let reserving = steps.then(|| tokio::spawn(reserved(ledger, count)));
+    let recorded = harness.plane.audit_length();
     let (mut created, mut answered) = (BTreeMap::new(), BTreeMap::new());
     for at in 0..count {
         let name = format!("set-{at:04}");
@@ -292,6 +302,7 @@ async fn reservations(count: usize, steps: bool) -> Run {
     if let Some(reserving) = reserving {
         let reserved = tokio::time::timeout(PATIENCE, reserving).await.expect("all are reserved").expect("it ends");
         print_steps(&created, [("created", &answered), ("in the ledger", &reserved), ("in the status", &seen)]);
+        print_writes(&harness.plane.audit_since(recorded));
     }
     watching.abort();
     run(&created, last_created, &seen)

@@ -172,7 +172,7 @@ fn what_the_comments_invite_to_does_what_they_say() {
     grown.objects.extend(sets.objects);
     applied(&mut ledger, &grown, 2);
     assert_eq!(first_of(&ledger, "shop", "kafka"), ("10.20.0.13".to_owned(), 6));
-    let last = ledger.tables().grants().keys().filter(|address| address.is_ipv4()).nth(8).map(ToString::to_string);
+    let last = ledger.tables().grants().keys().filter(std::net::IpAddr::is_ipv4).nth(8).map(|it| it.to_string());
     assert_eq!(last.as_deref(), Some("10.20.0.18"));
 
     let moved = applied(&mut ledger, &changed("20-nodes.yaml", "status: Unknown", "status: \"True\""), 3);

@@ -101,16 +101,16 @@ impl Question {
 
     /// The Pods to which Antrea gave addresses that no reservation holds.
     fn observed(&self, ledger: &Ledger) -> Vec<v1::Explanation> {
-        let mut pods: BTreeMap<&str, Vec<v1::HeldAddress>> = BTreeMap::new();
-        for (address, row) in ledger.tables().grants() {
+        let mut pods: BTreeMap<String, Vec<v1::HeldAddress>> = BTreeMap::new();
+        for (address, row) in ledger.tables().grants().iter() {
             if let Holder::Observed { owner } = &row.holder
                 && let Some(pod) = owner.strip_prefix("Pod ")
                 && (pod == self.what || pod.split_once('/').is_some_and(|(_, name)| name == self.what))
             {
-                pods.entry(pod).or_default().push(views::held(ledger, *address, row));
+                pods.entry(pod.to_owned()).or_default().push(views::held(ledger, address, &row));
             }
         }
-        let one = |(pod, addresses): (&str, Vec<v1::HeldAddress>)| {
+        let one = |(pod, addresses): (String, Vec<v1::HeldAddress>)| {
             let text = format!("holds {}, given by Antrea", holds(&addresses));
             v1::Explanation { addresses, ..about("Pod", &pod, text) }
         };

@@ -30,7 +30,7 @@ pub fn waits(wait: Option<&v1::Wait>) -> String {
 /// Explains an address, whether it is held or not.
 pub fn of_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     let mut explanation = match ledger.tables().grants().get(&address) {
-        Some(row) => of_held(ledger, address, row),
+        Some(row) => of_held(ledger, address, &row),
         None => of_free(ledger, address),
     };
     // An address stays kept if its pool goes: R19.11.
@@ -127,11 +127,11 @@ fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
             return format!("of {pool} is kept from all but its former holder, {former}, since {why}");
         }
         Some(CoolingRow { until: Some(until), strict: true, former, .. }) => {
-            let until = time(*until);
+            let until = time(until);
             return format!("of {pool} is kept from all but its former holder, {former}, and cooling until {until}");
         }
         Some(CoolingRow { until: Some(until), former, .. }) => {
-            return format!("of {pool} is free, and cooling until {}: {former} held it, {last}", time(*until));
+            return format!("of {pool} is free, and cooling until {}: {former} held it, {last}", time(until));
         }
         None => {}
     }

@@ -18,7 +18,8 @@ fn json(value: &impl Serialize) -> String {
 
 /// A copy of every row, taken at once, as pairs of key and row.
 pub fn rows<T>(store: &Store, read: impl FnOnce(&Ledger) -> T) -> (T, Vec<(Key, Row)>) {
-    store.read(|ledger| (read(ledger), ledger.tables().rows().collect()))
+    let (read, tables) = store.read(|ledger| (read(ledger), ledger.tables().clone()));
+    (read, tables.rows().collect())
 }
 
 /// The rows themselves, or the pools and Egresses that they make, as Kubernetes will hold them.
@@ -37,7 +38,7 @@ pub fn declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
     let pools = tables.pools().iter().map(|(id, row)| (Key::Pool(id.clone()), Row::Pool(row.clone())));
     let sets = tables.reservations().iter();
     let sets = sets.map(|(id, row)| (Key::Reservation(id.clone()), Row::Reservation(row.clone())));
-    let ordinals = tables.ordinals().iter().map(|(id, row)| (Key::Ordinal(id.clone()), Row::Ordinal(row.clone())));
+    let ordinals = tables.ordinals().iter().map(|(id, row)| (Key::Ordinal(id), Row::Ordinal(row)));
     let egresses = tables.egresses().iter().map(|(name, row)| (Key::Egress(name.clone()), Row::Egress(row.clone())));
     let nodes = tables.nodes().iter().map(|(name, row)| (Key::Node(name.clone()), Row::Node(row.clone())));
     let all = pools.chain(sets).chain(ordinals).chain(egresses).chain(nodes);

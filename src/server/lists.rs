@@ -175,10 +175,10 @@ pub fn addresses(ledger: &Ledger, part: &Part, of: &[Subject]) -> Result<Page<v1
         _ => None,
     });
     let rows = ledger.tables().grants().range(behind(after, only));
-    let rows = rows.take_while(|(address, _)| only.is_none_or(|only| only == **address));
+    let rows = rows.take_while(|(address, _)| only.is_none_or(|only| only == *address));
     let shown = rows.map(|(address, row)| {
-        let wanted = of.iter().all(|subject| concerns(ledger, subject, *address, row));
-        cost(address, wanted.then(|| views::held(ledger, *address, row)))
+        let wanted = of.iter().all(|subject| concerns(ledger, subject, address, &row));
+        cost(address, wanted.then(|| views::held(ledger, address, &row)))
     });
     Ok(part.fill_from(shown, ToString::to_string))
 }
@@ -191,7 +191,7 @@ fn concerns(ledger: &Ledger, subject: &Subject, address: IpAddr, row: &GrantRow)
         (Subject::Node(node), _) => ledger.tables().placements().get(&address).is_some_and(|row| row.node == *node),
         (Subject::Pod(namespace, name), Holder::Ordinal { id, ordinal, .. }) => {
             let row = ledger.tables().ordinals().get(&(id.clone(), *ordinal));
-            let bound = row.and_then(|row| row.pod.as_ref()).map(|bound| &bound.pod);
+            let bound = row.and_then(|row| row.pod).map(|bound| bound.pod);
             bound.is_some_and(|pod| pod.namespace == *namespace && pod.name == *name)
         }
         (_, holder) => subject.is_holder(holder),

@@ -97,7 +97,7 @@ pub fn held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress
         holder: Some(holder(&row.holder)),
         revision: row.stamp.revision,
         since: time(row.stamp.at),
-        pod: bound.and_then(pod),
+        pod: bound.as_ref().and_then(pod),
         node: placement.map(|row| row.node.to_string()),
         epoch: placement.map(|row| row.stamp.revision),
         pinned: placement.is_some_and(|row| row.pinned),
@@ -107,7 +107,7 @@ pub fn held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress
 /// Those of these addresses that are held.
 pub fn all_held(ledger: &Ledger, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<v1::HeldAddress> {
     let grants = ledger.tables().grants();
-    addresses.into_iter().filter_map(|address| Some(held(ledger, address, grants.get(&address)?))).collect()
+    addresses.into_iter().filter_map(|address| Some(held(ledger, address, &grants.get(&address)?))).collect()
 }
 
 /// The Pod bound to an ordinal.
@@ -198,13 +198,13 @@ fn ordinal_rows<'a>(
     ledger: &'a Ledger,
     id: &StatefulSetId,
     after: Option<u32>,
-) -> impl Iterator<Item = (u32, &'a OrdinalRow)> {
+) -> impl Iterator<Item = (u32, OrdinalRow)> + use<'a> {
     let first = match after {
         None => Bound::Included((id.clone(), 0)),
         Some(ordinal) => Bound::Excluded((id.clone(), ordinal)),
     };
     let rows = ledger.tables().ordinals().range((first, Bound::Included((id.clone(), u32::MAX))));
-    rows.map(|((_, ordinal), row)| (*ordinal, row))
+    rows.map(|((_, ordinal), row)| (ordinal, row))
 }
 
 /// The ordinals that a StatefulSet wants.
@@ -232,7 +232,7 @@ fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
 pub fn kept(ledger: &Ledger, holder: &Holder) -> Option<String> {
     let Holder::Ordinal { id, ordinal, .. } = holder else { return None };
     let reservation = ledger.tables().reservations().get(id)?;
-    let state = ordinal_state(ledger.tables().ordinals().get(&(id.clone(), *ordinal)), false);
+    let state = ordinal_state(ledger.tables().ordinals().get(&(id.clone(), *ordinal)).as_ref(), false);
     (!wanted(reservation).contains(ordinal)).then_some(state)
 }
 
@@ -241,7 +241,7 @@ pub fn all_kept(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> BT
     let wanted = wanted(row);
     let mut kept = BTreeMap::new();
     for (_, row) in ordinal_rows(ledger, id, None).filter(|(ordinal, _)| !wanted.contains(ordinal)) {
-        *kept.entry(ordinal_state(Some(row), false)).or_default() += 1;
+        *kept.entry(ordinal_state(Some(&row), false)).or_default() += 1;
     }
     kept
 }
@@ -262,6 +262,7 @@ pub fn ordinals(
     listed.extend(ordinal_rows(ledger, id, after).map(|(ordinal, _)| ordinal).take(limit));
     let one = |ordinal: u32| {
         let row = ledger.tables().ordinals().get(&(id.clone(), ordinal));
+        let row = row.as_ref();
         let first = holdings.partition_point(|it| it.ordinal < ordinal);
         let mut held: Vec<&Holding> = holdings[first..].iter().take_while(|it| it.ordinal == ordinal).collect();
         held.sort_by_key(|it| (Family::of(it.address), it.former, it.address));

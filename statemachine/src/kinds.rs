@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,7 @@ use crate::codec::CodecError;
 use crate::keys::KeyBytes;
 use crate::layouts::Layouts;
 use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
+use crate::packed::{Pack, PackedMap};
 use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
     OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
@@ -30,12 +32,51 @@ pub trait Kind: Clone + PartialEq + Sized {
     fn key(key: Self::Key) -> Key;
     /// The row among those of all kinds.
     fn row(self) -> Row;
-    /// The key and the row as those of this kind, or else as they are.
-    fn of(key: Key, row: Row) -> Result<(Self::Key, Self), (Key, Row)>;
-    /// All rows of this kind.
-    fn table(tables: &Tables) -> &BTreeMap<Self::Key, Self>;
-    /// The same table, to change it.
-    fn table_mut(tables: &mut Tables) -> &mut BTreeMap<Self::Key, Self>;
+    /// Puts a row into its table, or removes it. Returns the row that was there.
+    fn set(tables: &mut Tables, key: &Self::Key, row: Option<&Self>) -> Option<Self>;
+}
+
+/// The rows of one kind. They are in a [`PackedMap`] if there may be one for each address and they are read one by
+/// one. Attachments are not, because all those of a Node are read for each new one.
+pub(crate) trait Table<K, R> {
+    fn set(&mut self, key: &K, row: Option<&R>) -> Option<R>;
+    fn copy(&self, key: &K) -> Option<R>;
+    /// The rows from a key on, ascending.
+    fn copies(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)>;
+}
+
+impl<K: Ord + Clone, R: Clone> Table<K, R> for BTreeMap<K, R> {
+    fn set(&mut self, key: &K, row: Option<&R>) -> Option<R> {
+        match row {
+            Some(row) => self.insert(key.clone(), row.clone()),
+            None => self.remove(key),
+        }
+    }
+
+    fn copy(&self, key: &K) -> Option<R> {
+        self.get(key).cloned()
+    }
+
+    fn copies(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)> {
+        self.range((from, Bound::Unbounded)).map(|(key, row)| (key.clone(), row.clone()))
+    }
+}
+
+impl<K: Pack + Ord + Clone, R: Pack> Table<K, R> for PackedMap<K, R> {
+    fn set(&mut self, key: &K, row: Option<&R>) -> Option<R> {
+        match row {
+            Some(row) => self.insert(key, row),
+            None => self.remove(key),
+        }
+    }
+
+    fn copy(&self, key: &K) -> Option<R> {
+        self.get(key)
+    }
+
+    fn copies(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)> {
+        self.range((from, Bound::Unbounded))
+    }
 }
 
 /// A kind of row.
@@ -48,7 +89,7 @@ pub(crate) struct KindName {
 }
 
 macro_rules! row_kinds {
-    ($( $(#[$doc:meta])* $tag:literal $kind:ident($key:ty) $table:ident: $row:ident; )*) => {
+    ($( $(#[$doc:meta])* $tag:literal $kind:ident($key:ty) $table:ident: $row:ident in $map:ident; )*) => {
         /// Names one row.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Key { $( $(#[$doc])* $kind($key), )* }
@@ -62,20 +103,20 @@ macro_rules! row_kinds {
 
         /// All rows, by kind. The ledger changes them through its transactions alone.
         #[derive(Clone, Debug, Default, PartialEq)]
-        pub struct Tables { $( $table: BTreeMap<$key, $row>, )* }
+        pub struct Tables { $( $table: $map<$key, $row>, )* }
 
         impl Tables {
-            $( $(#[$doc])* pub fn $table(&self) -> &BTreeMap<$key, $row> { &self.$table } )*
+            $( $(#[$doc])* pub fn $table(&self) -> &$map<$key, $row> { &self.$table } )*
 
             /// One row, if it is there.
             pub fn row(&self, key: &Key) -> Option<Row> {
-                match key { $( Key::$kind(key) => self.$table.get(key).cloned().map(Row::$kind), )* }
+                match key { $( Key::$kind(key) => self.$table.copy(key).map(Row::$kind), )* }
             }
 
             /// Every row, in the order of the keys.
             pub fn rows(&self) -> impl Iterator<Item = (Key, Row)> + '_ {
                 std::iter::empty()
-                    $( .chain(self.$table.iter().map(|(key, row)| (Key::$kind(key.clone()), Row::$kind(row.clone())))) )*
+                    $( .chain(self.$table.copies(Bound::Unbounded).map(|(key, row)| (Key::$kind(key), Row::$kind(row)))) )*
             }
 
             /// Appends the frame of a row as it is stored under the rules in force; `false` if the row is not there.
@@ -163,59 +204,52 @@ macro_rules! row_kinds {
             type Key = $key;
             fn key(key: $key) -> Key { Key::$kind(key) }
             fn row(self) -> Row { Row::$kind(self) }
-            fn of(key: Key, row: Row) -> Result<($key, $row), (Key, Row)> {
-                match (key, row) {
-                    (Key::$kind(key), Row::$kind(row)) => Ok((key, row)),
-                    other => Err(other),
-                }
-            }
-            fn table(tables: &Tables) -> &BTreeMap<$key, $row> { &tables.$table }
-            fn table_mut(tables: &mut Tables) -> &mut BTreeMap<$key, $row> { &mut tables.$table }
+            fn set(tables: &mut Tables, key: &$key, row: Option<&$row>) -> Option<$row> { tables.$table.set(key, row) }
         } )*
     };
 }
 
 row_kinds! {
     /// The ledger's position.
-    0 Clock(()) clocks: Clock;
+    0 Clock(()) clocks: Clock in BTreeMap;
     /// What an operator can set.
-    1 Settings(()) all_settings: Settings;
+    1 Settings(()) all_settings: Settings in BTreeMap;
     /// Declared pools.
-    2 Pool(PoolId) pools: PoolRow;
+    2 Pool(PoolId) pools: PoolRow in BTreeMap;
     /// When an address of a pool was last granted or freed.
-    3 PoolUse(PoolId) pool_uses: PoolUse;
+    3 PoolUse(PoolId) pool_uses: PoolUse in BTreeMap;
     /// What is left of deleted pools.
-    4 Retired(PoolId) retired: RetiredRow;
+    4 Retired(PoolId) retired: RetiredRow in BTreeMap;
     /// Who holds which address.
-    5 Grant(IpAddr) grants: GrantRow;
+    5 Grant(IpAddr) grants: GrantRow in PackedMap;
     /// Freed addresses that cool.
-    6 Cooling(IpAddr) cooling: CoolingRow;
+    6 Cooling(IpAddr) cooling: CoolingRow in PackedMap;
     /// StatefulSets' reservations.
-    7 Reservation(StatefulSetId) reservations: ReservationRow;
+    7 Reservation(StatefulSetId) reservations: ReservationRow in BTreeMap;
     /// Ordinals that have or had a Pod.
-    8 Ordinal((StatefulSetId, u32)) ordinals: OrdinalRow;
+    8 Ordinal((StatefulSetId, u32)) ordinals: OrdinalRow in PackedMap;
     /// Egresses.
-    9 Egress(Name) egresses: EgressRow;
+    9 Egress(Name) egresses: EgressRow in BTreeMap;
     /// What of an Egress's declaration the ledger keeps and does not read.
-    10 EgressRest(Name) egress_rests: EgressRest;
+    10 EgressRest(Name) egress_rests: EgressRest in BTreeMap;
     /// Egress addresses on Nodes.
-    11 Placement(IpAddr) placements: PlacementRow;
+    11 Placement(IpAddr) placements: PlacementRow in BTreeMap;
     /// Nodes.
-    12 Node(Name) nodes: NodeRow;
+    12 Node(Name) nodes: NodeRow in BTreeMap;
     /// How the adoption went, if one was ever begun.
-    13 Adoption(()) adoptions: AdoptionRow;
+    13 Adoption(()) adoptions: AdoptionRow in BTreeMap;
     /// Pools that everyone who names them is still to look at again.
-    14 PoolWork(PoolId) pool_works: PoolWork;
+    14 PoolWork(PoolId) pool_works: PoolWork in BTreeMap;
     /// Addresses with which lost Pods may still run.
-    15 Lost(IpAddr) lost: LostRow;
+    15 Lost(IpAddr) lost: LostRow in BTreeMap;
     /// The agents of Nodes.
-    16 Agent(Name) agents: AgentRow;
+    16 Agent(Name) agents: AgentRow in BTreeMap;
     /// Interfaces of Pods that have addresses.
-    17 Attachment(AttachmentId) attachments: AttachmentRow;
+    17 Attachment(AttachmentId) attachments: AttachmentRow in BTreeMap;
     /// What makes a Node live.
-    18 Liveness(()) livenesses: Liveness;
+    18 Liveness(()) livenesses: Liveness in BTreeMap;
     /// The sessions of agents, by Node.
-    19 Session(Name) sessions: Session;
+    19 Session(Name) sessions: Session in BTreeMap;
 }
 
 impl Tables {

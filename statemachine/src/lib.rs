@@ -11,8 +11,8 @@
 //!
 //! The files build on each other in this order, and none names a later one: `address`; `object`, `holder`, `mode`,
 //! `settings`, `stamp`; `barred`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
-//! `session`, `entry`; `outcome`, `change`; `row`, `layouts`, `kinds`; then `free_space` and `scheduler`, `ledger`, and
-//! `store`.
+//! `session`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space` and `scheduler`,
+//! `ledger`, and `store`.
 
 pub mod address;
 pub mod adopt;
@@ -34,6 +34,7 @@ mod mode;
 pub mod next_rules;
 mod object;
 pub mod outcome;
+pub mod packed;
 pub mod pool_spec;
 pub mod row;
 pub mod rules;

@@ -75,7 +75,7 @@ impl<L: Ledger> DisplacedPods<'_, L> {
             let spec = tables.reservations().get(id)?.spec.as_ref()?;
             let is_wanted = *ordinal >= spec.start && ordinal - spec.start < spec.replicas;
             let is_former = |address: &IpAddr| {
-                let holder = tables.grants().get(address).map(|grant| &grant.holder);
+                let holder = tables.grants().get(address).map(|grant| grant.holder);
                 matches!(holder, Some(Holder::Ordinal { former: true, .. }))
             };
             is_wanted.then(|| ledger.addresses_of_ordinal(id, *ordinal).into_iter().filter(is_former).collect())

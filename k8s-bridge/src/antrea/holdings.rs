@@ -32,10 +32,10 @@ pub fn holdings(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> BTreeMap<IpAddr,
     for (address, grant) in inside.filter(|(_, grant)| grant.pool == *id) {
         if let Holder::Ordinal { id, ordinal, former } = &grant.holder {
             let ordinal = (id.clone(), *ordinal);
-            let bound = tables.ordinals().get(&ordinal).and_then(|row| row.pod.as_ref());
-            let pod = bound.map(|it| (Key::pod(&it.pod.namespace, &it.pod.name), it.pod.uid.clone()));
-            let used = ledger.pod_using(*address).is_some();
-            all.insert(*address, Held { ordinal, pod, former: *former, used, since: grant.stamp.revision });
+            let bound = tables.ordinals().get(&ordinal).and_then(|row| row.pod);
+            let pod = bound.map(|it| (Key::pod(&it.pod.namespace, &it.pod.name), it.pod.uid));
+            let used = ledger.pod_using(address).is_some();
+            all.insert(address, Held { ordinal, pod, former: *former, used, since: grant.stamp.revision });
         }
     }
     all

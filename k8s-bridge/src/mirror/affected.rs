@@ -142,7 +142,7 @@ impl Affected {
         }
         ledger.read(|ledger| {
             let ordinals = ledger.tables().ordinals();
-            let bound = self.granted.iter().filter_map(|at| ordinals.get(at)?.pod.as_ref());
+            let bound = self.granted.iter().filter_map(|at| ordinals.get(at)?.pod);
             let key = |pod: &PodRef| Key::pod(&pod.namespace, &pod.name);
             bound.map(|bound| key(&bound.pod)).chain(attached).collect()
         })

@@ -107,9 +107,9 @@ impl<L: Ledger> Feed<L> {
                     for key in reservations {
                         self.queues.show_reservation(key);
                     }
-                    let pods: Vec<Key> = self.ledger.read(|ledger| {
-                        ledger.tables().grants().values().filter_map(|row| attached_pod(&row.holder)).collect()
-                    });
+                    let pods: Vec<Key> = self
+                        .ledger
+                        .read(|ledger| ledger.grants_of_pods().filter_map(|row| attached_pod(&row.holder)).collect());
                     self.queues.reconcile.add_all(pods);
                     now
                 }

@@ -111,7 +111,7 @@ fn one_cut_short<'a>(ledger: &Ledger, action: &'a Action, changes: &[Change]) ->
     let tables = ledger.tables();
     let row = tables.reservations().get(id)?;
     // Beside its changes, an entry spends two for each ordinal's row and one for each 32 replicas that it looks at.
-    let rows = tables.ordinals().range((id.clone(), 0)..=(id.clone(), u32::MAX)).count();
+    let rows = tables.ordinals().keys_in((id.clone(), 0)..=(id.clone(), u32::MAX)).count();
     let replicas = row.spec.as_ref().map_or(0, |spec| spec.replicas as usize);
     let spent = changes.len() + 2 * rows + replicas / 32;
     (row.pending.is_some() || spent >= tables.settings().entry_changes as usize).then_some(id)

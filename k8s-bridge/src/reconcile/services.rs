@@ -79,11 +79,8 @@ impl<L: Ledger> Services<L> {
     /// The names and UIDs of the Services for which the ledger holds addresses.
     fn held(&self) -> BTreeSet<(Name, Name)> {
         self.ledger.read(|ledger| {
-            let grants = ledger.tables().grants().values();
-            let named = grants.filter_map(|grant| match &grant.holder {
-                Holder::Named { name, uid, source: Source::Kubernetes } if name.starts_with(SERVICE) => {
-                    Some((name.clone(), uid.clone()))
-                }
+            let named = ledger.grants_of_owners(SERVICE).filter_map(|grant| match grant.holder {
+                Holder::Named { name, uid, source: Source::Kubernetes } => Some((name, uid)),
                 _ => None,
             });
             named.collect()

@@ -308,7 +308,7 @@ async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() 
         fixture.reconcile(&set).await;
         fixture.pass(&pod).await;
         fixture.ledger.read(|ledger| {
-            let held: Vec<String> = ledger.tables().grants().keys().map(ToString::to_string).collect();
+            let held: Vec<String> = ledger.tables().grants().keys().map(|address| address.to_string()).collect();
             assert_eq!(held, ["10.0.0.16"], "{was_seen}");
             let user = ledger.pod_using([10, 0, 0, 16].into()).map(|pod| pod.uid.to_string());
             assert_eq!(user.as_deref(), Some("again"), "{was_seen}");
@@ -359,7 +359,7 @@ async fn an_address_that_another_ordinals_pod_runs_with_is_not_freed() {
         fixture.reconcile(key).await;
     }
     fixture.ledger.read(|ledger| {
-        let held: Vec<String> = ledger.tables().grants().keys().map(ToString::to_string).collect();
+        let held: Vec<String> = ledger.tables().grants().keys().map(|address| address.to_string()).collect();
         assert_eq!(held, ["10.0.0.16"]);
     });
 }

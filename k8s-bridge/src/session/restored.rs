@@ -67,7 +67,7 @@ impl<L: Ledger> Restored<'_, L> {
     }
 
     fn grant(&self, address: IpAddr) -> Option<GrantRow> {
-        self.claims.ledger.read(|ledger| ledger.tables().grants().get(&address).cloned())
+        self.claims.ledger.read(|ledger| ledger.tables().grants().get(&address))
     }
 
     /// The claims that may be news to the ledger.

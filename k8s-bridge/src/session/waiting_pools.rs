@@ -54,10 +54,10 @@ impl<'a> WaitingPools<'a> {
         }
         let mut outdated = Vec::new();
         for (address, grant) in tables.grants().iter().filter(|(_, grant)| involved.contains(&grant.pool)) {
-            let is_leaving = gone.contains(&grant.pool) || !has(self.wanted(&grant.pool), *address);
+            let is_leaving = gone.contains(&grant.pool) || !has(self.wanted(&grant.pool), address);
             // What is in use in a needed range is adopted again, by the pool that has the range then.
-            if is_leaving && (!in_use.contains(address) || has(&needed, *address)) {
-                outdated.push((*address, grant.holder.clone()));
+            if is_leaving && (!in_use.contains(&address) || has(&needed, address)) {
+                outdated.push((address, grant.holder));
             }
         }
         (actions, outdated)

@@ -29,13 +29,13 @@ pub fn pool_entries(ledger: &Ledger, row: &PoolRow, after: Option<IpAddr>, limit
         };
         grants.range((from, Bound::Included(range.last())))
     });
-    held.take(limit).map(|(address, grant)| entry(ledger, *address, grant)).collect()
+    held.take(limit).map(|(address, grant)| entry(ledger, address, &grant)).collect()
 }
 
 fn entry(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> IpAddressState {
     let (phase, owner) = match &grant.holder {
         Holder::Ordinal { id, ordinal, .. } => {
-            let pod = ledger.pod_using(address).map(pod_owner);
+            let pod = ledger.pod_using(address).as_ref().map(pod_owner);
             let (name, namespace) = (id.name.clone(), id.namespace.clone());
             let stateful_set = Some(StatefulSetOwner { name, namespace, index: *ordinal });
             let phase = if pod.is_some() { "Allocated" } else { "Reserved" };

@@ -214,9 +214,9 @@ fn in_one_line(blocks: &[Block]) -> String {
 /// The ordinals that have a row and are not wanted. One that never had a Pod has none, and is freed at once.
 fn retained(ledger: &Ledger, id: &StatefulSetId, spec: Option<&ReserveSpec>) -> Option<RetainedOrdinals> {
     let wanted = spec.map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas));
-    let rows = ledger.tables().ordinals().range((id.clone(), 0)..=(id.clone(), u32::MAX));
-    let kept: Vec<&OrdinalRow> =
-        rows.filter(|((_, ordinal), _)| !wanted.contains(ordinal)).map(|(_, row)| row).collect();
+    let (ordinals, at) = (ledger.tables().ordinals(), |ordinal| (id.clone(), ordinal));
+    let rows = ordinals.range(at(0)..at(wanted.start)).chain(ordinals.range(at(wanted.end)..=at(u32::MAX)));
+    let kept: Vec<OrdinalRow> = rows.map(|(_, row)| row).collect();
     let ends: Option<Vec<Millis>> = kept.iter().map(|row| row.retained.map(|retained| retained.until)).collect();
     let last = ends.and_then(|ends| ends.into_iter().max());
     // The address is free at this second, not before.

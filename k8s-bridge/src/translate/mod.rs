@@ -158,20 +158,17 @@ pub fn gone(tables: &Tables, source: &Source, declared: &BTreeMap<ObjectId, Name
         .map(|(id, row)| (&row.source, ObjectId::Reservation(id.clone()), &row.uid));
     let egresses = tables.egresses().iter().map(|(name, row)| (&row.source, ObjectId::Egress(name.clone()), &row.uid));
     let nodes = tables.nodes().iter().map(|(name, row)| (&row.source, ObjectId::Node(name.clone()), &row.uid));
-    let pods = tables.ordinals().values().filter_map(|row| row.pod.as_ref()).map(|bound| {
-        let pod = &bound.pod;
-        (&bound.source, ObjectId::Pod(pod.namespace.clone(), pod.name.clone()), &pod.uid)
-    });
-    let outside = tables.grants().values().filter_map(|grant| match &grant.holder {
-        Holder::Pod { pod, source } => Some((source, ObjectId::Pod(pod.namespace.clone(), pod.name.clone()), &pod.uid)),
+    let objects = pools.chain(reservations).chain(egresses).chain(nodes);
+    let objects = objects.filter(|(of, ..)| *of == source).map(|(_, id, uid)| (id, uid.clone()));
+    let bound = tables.ordinals().values().filter_map(|row| row.pod).map(|bound| (bound.source, bound.pod));
+    let outside = tables.grants().values().filter_map(|grant| match grant.holder {
+        Holder::Pod { pod, source } => Some((source, pod)),
         _ => None,
     });
-    let all = pools.chain(reservations).chain(egresses).chain(nodes).chain(pods).chain(outside);
+    let pods = bound.chain(outside).filter(|(of, _)| of == source);
+    let pods = pods.map(|(_, pod)| (ObjectId::Pod(pod.namespace, pod.name), pod.uid));
     // Once each, though a Pod can be bound and hold several addresses.
-    let gone: BTreeSet<(ObjectId, Name)> = all
-        .filter(|(of, id, _)| *of == source && !declared.contains_key(id))
-        .map(|(_, id, uid)| (id, uid.clone()))
-        .collect();
+    let gone: BTreeSet<(ObjectId, Name)> = objects.chain(pods).filter(|(id, _)| !declared.contains_key(id)).collect();
     gone.into_iter().collect()
 }
 

@@ -202,7 +202,7 @@ impl Ledger {
         for (address, claimed_by) in used.iter().cloned() {
             let grant = self.tables().grants().get(&address);
             let grant = grant.filter(|grant| grant.holder == claimed_by || self.is_live(&grant.pool, address));
-            if let Some(grant) = grant.cloned() {
+            if let Some(grant) = grant {
                 self.take_away(address, &grant.holder);
                 let why = ConflictReason::Revoked { from: grant.holder };
                 self.note_conflict(Some(Conflict { address, pool: grant.pool, claimed_by, why }), &mut outcome);
@@ -268,7 +268,7 @@ impl Ledger {
         if let Some(why) = self.misplaced(pool, address) {
             return conflict(why);
         }
-        if let Some(by) = self.tables().grants().get(&address).map(|grant| grant.holder.clone()) {
+        if let Some(by) = self.tables().grants().get(&address).map(|grant| grant.holder) {
             let agrees = grants::same(&by, &claimed_by) || self.is_bound_there(owner, &by);
             return if agrees { None } else { conflict(ConflictReason::Held { by }) };
         }
@@ -288,7 +288,7 @@ impl Ledger {
     fn is_bound_there(&self, owner: &Owner, holder: &Holder) -> bool {
         match (owner, holder) {
             (Owner::Pod(pod), Holder::Ordinal { id, ordinal, .. }) => {
-                self.holders().bound_by_uid(&pod.uid).is_some_and(|at| at == &(id.clone(), *ordinal))
+                self.bound_by_uid(&pod.uid).is_some_and(|at| at == (id.clone(), *ordinal))
             }
             _ => false,
         }
@@ -307,7 +307,7 @@ impl Ledger {
             return conflict(why);
         }
         let bound_otherwise = pod.and_then(|pod| self.bound_otherwise(pod, id, ordinal));
-        let held_by = self.tables().grants().get(&address).map(|grant| grant.holder.clone());
+        let held_by = self.tables().grants().get(&address).map(|grant| grant.holder);
         let is_free = held_by.is_none();
         if let Some(by) = held_by {
             let is_ordinal = matches!(&by, Holder::Ordinal { id: of, ordinal: n, .. } if of == id && *n == ordinal);
@@ -330,18 +330,18 @@ impl Ledger {
         if let Some(why) = bound_otherwise {
             return conflict(why);
         }
-        let pod = pod.filter(|pod| self.holders().bound_by_uid(&pod.uid).is_none())?;
+        let pod = pod.filter(|pod| self.bound_by_uid(&pod.uid).is_none())?;
         let refused = self.bind(source, pod, id, ordinal, claim.pools).err()?;
         conflict(ConflictReason::Refused { code: refused.code().into() })
     }
 
     /// How the Pod, or its ordinal, is bound otherwise already: R16.23.
     fn bound_otherwise(&self, pod: &PodOwner, id: &StatefulSetId, ordinal: u32) -> Option<ConflictReason> {
-        if let Some((of, n)) = self.holders().bound_by_uid(&pod.uid) {
-            let elsewhere = of != id || *n != ordinal;
-            return elsewhere.then(|| ConflictReason::PodBound { id: of.clone(), ordinal: *n });
+        if let Some((of, n)) = self.bound_by_uid(&pod.uid) {
+            let elsewhere = of != *id || n != ordinal;
+            return elsewhere.then(|| ConflictReason::PodBound { id: of, ordinal: n });
         }
-        let bound = self.tables().ordinals().get(&(id.clone(), ordinal))?.pod.as_ref()?;
+        let bound = self.tables().ordinals().get(&(id.clone(), ordinal))?.pod?;
         let other = bound.pod.namespace != pod.namespace || bound.pod.name != pod.name;
         other.then(|| ConflictReason::OrdinalBound { pod: bound.pod.clone() })
     }

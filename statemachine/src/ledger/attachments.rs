@@ -97,7 +97,7 @@ impl Ledger {
             };
             let by_name = asked.extract_if(.., |other| Family::of(*other) == family).next();
             if by_name.is_some_and(|other| other != address) {
-                let grant = self.tables().grants()[&address].clone();
+                let grant = self.tables().grants().get(&address).expect("the Pod holds it");
                 return Err(Rejection::OwnerHolds { owner: grant.holder, address, pool: grant.pool });
             }
             pools.retain(|pool| self.family_of(pool) != Some(family));
@@ -116,8 +116,8 @@ impl Ledger {
 
     /// A Pod of the same name and another UID that is bound, or else that holds an address.
     fn namesake(&self, pod: &PodRef) -> Option<PodRef> {
-        let at = self.holders().bound_by_name(&pod.namespace, &pod.name);
-        let bound = at.and_then(|at| Some(self.tables().ordinals().get(at)?.pod.as_ref()?.pod.clone()));
+        let at = self.bound_by_name(&pod.namespace, &pod.name);
+        let bound = at.and_then(|at| Some(self.tables().ordinals().get(&at)?.pod?.pod));
         let holding = self.held_by_pod(&pod.namespace, &pod.name).into_iter().filter_map(|(_, row)| match row.holder {
             Holder::Pod { pod, .. } => Some(pod),
             _ => None,
@@ -144,15 +144,15 @@ impl Ledger {
                 |holder: &Holder| matches!(holder, Holder::Pod { pod, .. } if pod.interface.as_ref() == interface);
             held.iter().filter(|(_, row)| is_for(&row.holder)).map(|(address, _)| *address).collect()
         };
-        let at = self.holders().bound_by_uid(&pod.uid);
+        let at = self.bound_by_uid(&pod.uid);
         let (reserved, reserved_in) =
-            at.and_then(|(set, ordinal)| self.reserved_address(set, *ordinal, family)).unzip();
+            at.as_ref().and_then(|(set, ordinal)| self.reserved_address(set, *ordinal, family)).unzip();
         let own: Vec<IpAddr> =
             held_for(Some(&id.interface)).into_iter().chain(reserved).chain(held_for(None)).filter(fits).collect();
         let address = own.iter().find(|address| attach.addresses.contains(address)).or(own.first()).copied();
         if address.is_none()
-            && let Some(at @ (set, ordinal)) = at
-            && let Some(bound) = self.tables().ordinals().get(at).and_then(|row| row.pod.as_ref())
+            && let Some(at @ (set, ordinal)) = &at
+            && let Some(bound) = self.tables().ordinals().get(at).and_then(|row| row.pod)
             && pools.iter().any(|pool| bound.pools.contains(&pool.name))
             && !reserved_in.is_some_and(|pool| bound.pools.contains(&pool.name))
         {
@@ -170,7 +170,7 @@ impl Ledger {
 
     /// A held address that an IPPool gives now, with the subnet of that pool.
     fn with_subnet(&self, address: IpAddr) -> Result<InterfaceAddress, Rejection> {
-        let pool = &self.tables().grants()[&address].pool;
+        let pool = &self.tables().grants().get(&address).expect("the Pod holds it").pool;
         let subnet = self.tables().pools().get(pool).and_then(|row| row.wanted.subnet.clone());
         let subnet = subnet.ok_or_else(|| unknown(pool.kind.name(), &pool.name))?;
         Ok(InterfaceAddress { address, prefix_length: subnet.prefix_length, gateway: subnet.gateway })

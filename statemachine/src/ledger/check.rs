@@ -117,8 +117,8 @@ impl Ledger {
     fn check_placement(&self, address: IpAddr) -> Option<Violation> {
         let row = self.tables().placements().get(&address)?;
         let agrees = self.scheduler().placement(address) == Some((row.node.clone(), row.pinned));
-        let held = self.tables().grants().get(&address).map(|grant| &grant.holder)
-            == Some(&Holder::Egress { name: row.egress.clone() });
+        let held = self.tables().grants().get(&address).map(|grant| grant.holder)
+            == Some(Holder::Egress { name: row.egress.clone() });
         let what = format!("{address} of Egress {} on Node {}", row.egress, row.node);
         (!agrees || !held).then_some(Violation { invariant: "an Egress address is on at most one Node", what })
     }
@@ -173,7 +173,7 @@ impl Ledger {
     fn check_counts(&self, found: &mut Vec<Violation>) {
         for (pool, row) in self.tables().pools() {
             let total = row.ranges.iter().fold(0u128, |sum, range| sum.saturating_add(range.len()));
-            let held = row.ranges.iter().flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
+            let held = row.ranges.iter().flat_map(|range| self.tables().grants().keys_in(range.first()..=range.last()));
             let cooling =
                 row.ranges.iter().flat_map(|range| self.tables().cooling().range(range.first()..=range.last()));
             let used = (held.count() + cooling.filter(|(_, row)| row.is_closed()).count()) as u128;
@@ -207,8 +207,8 @@ impl Ledger {
     fn check_egresses(&self, found: &mut Vec<Violation>) {
         for (name, row) in self.tables().egresses() {
             for address in row.items.iter().filter_map(EgressItemRow::granted) {
-                let holder = self.tables().grants().get(&address).map(|grant| &grant.holder);
-                if holder != Some(&Holder::Egress { name: name.clone() }) {
+                let holder = self.tables().grants().get(&address).map(|grant| grant.holder);
+                if holder != Some(Holder::Egress { name: name.clone() }) {
                     let what = format!("Egress {name} says {address}, which is held by {holder:?}");
                     found.push(Violation { invariant: "an address has at most one holder", what });
                 }
@@ -246,6 +246,7 @@ impl Ledger {
         let differences = [
             ("what is free", ours.spaces == theirs.spaces),
             ("who holds what", ours.holders == theirs.holders),
+            ("where Pods are bound", ours.bindings == theirs.bindings),
             ("what Namespaces hold", ours.shares == theirs.shares),
             ("deadlines", ours.deadlines == theirs.deadlines && ours.lost == theirs.lost),
             ("where addresses are attached", ours.attached == theirs.attached),
@@ -298,9 +299,9 @@ impl Ledger {
         };
         // A kind of row that lies before `after` is passed over whole.
         let skip = |of: fn(IpAddr) -> Key| after.is_some_and(|after| *after > of(LAST));
-        let grants = tables.grants().range((from(grant), Bound::Unbounded)).map(|(k, _)| Key::Grant(*k));
-        let coolings = tables.cooling().range((from(cooling), Bound::Unbounded)).map(|(k, _)| Key::Cooling(*k));
-        let ordinals = tables.ordinals().range((ordinal, Bound::Unbounded)).map(|(k, _)| Key::Ordinal(k.clone()));
+        let grants = tables.grants().keys_in((from(grant), Bound::Unbounded)).map(Key::Grant);
+        let coolings = tables.cooling().keys_in((from(cooling), Bound::Unbounded)).map(Key::Cooling);
+        let ordinals = tables.ordinals().keys_in((ordinal, Bound::Unbounded)).map(Key::Ordinal);
         let placements =
             tables.placements().range((from(placement), Bound::Unbounded)).map(|(k, _)| Key::Placement(*k));
         let agents = tables.agents().range::<Name, _>((agent, Bound::Unbounded)).map(|(k, _)| Key::Agent(k.clone()));

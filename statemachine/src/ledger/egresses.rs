@@ -269,7 +269,7 @@ impl Ledger {
                 return Err(Waiting::AddressOutside { address, pools: pool });
             }
             if let Some(by) = self.taken_by(address, &owner) {
-                return Err(Waiting::AddressHeld { address, by: by.clone() });
+                return Err(Waiting::AddressHeld { address, by });
             }
             return Ok((first, address));
         }

@@ -79,7 +79,7 @@ impl Ledger {
     pub(super) fn grant_to_owner(&mut self, source: &Source, grant: &Grant) -> Result<Outcome, Rejection> {
         check_grant(grant)?;
         if let Owner::Pod(pod) = &grant.owner {
-            if let Some((id, ordinal)) = self.holders().bound_by_uid(&pod.uid).cloned() {
+            if let Some((id, ordinal)) = self.bound_by_uid(&pod.uid) {
                 return Ok(Outcome { granted: self.used(&id, ordinal), ..Outcome::default() });
             }
             if let Some((id, ordinal)) = &pod.ordinal {
@@ -219,7 +219,7 @@ impl Ledger {
             return Err(Rejection::AddressOutside { address, pools: pools.to_vec() });
         };
         match self.taken_by(address, owner) {
-            Some(by) => Err(Rejection::AddressHeld { address, by: by.clone() }),
+            Some(by) => Err(Rejection::AddressHeld { address, by }),
             None => Ok(pool.clone()),
         }
     }
@@ -251,7 +251,7 @@ impl Ledger {
         let (owner, bound) = match &release.owner {
             OwnerRef::Named(name) => (OwnerKey::Named(name.clone()), None),
             OwnerRef::Pod(namespace, name) => {
-                let bound = self.holders().bound_by_name(namespace, name).cloned();
+                let bound = self.bound_by_name(namespace, name);
                 (OwnerKey::Pod(namespace.clone(), name.clone()), bound)
             }
         };

@@ -29,7 +29,7 @@ impl Ledger {
     }
 
     pub(super) fn transfer(&mut self, address: IpAddr, to: Holder) {
-        let Some(GrantRow { pool, holder: from, .. }) = self.tables().grants().get(&address).cloned() else { return };
+        let Some(GrantRow { pool, holder: from, .. }) = self.tables().grants().get(&address) else { return };
         let stamp = self.emit(Event::Transferred { address, pool: pool.clone(), from, to: to.clone() });
         self.stamp_use(&pool, address, stamp);
         self.put(address, GrantRow { pool, holder: to, stamp });
@@ -37,7 +37,7 @@ impl Ledger {
 
     /// Frees an address: R4.2 to R4.5, R4.21, R19.9.
     pub(super) fn release(&mut self, address: IpAddr) {
-        let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address).cloned() else { return };
+        let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else { return };
         let live = self.is_live(&pool, address);
         let retired = self.tables().retired().get(&pool).filter(|row| row.ranges.iter().any(|r| r.contains(address)));
         let is_retired = !live && retired.is_some();
@@ -98,7 +98,7 @@ impl Ledger {
     pub(super) fn forget_stray_cooling(&mut self, ranges: &[Range]) {
         for range in ranges {
             let cooling = self.tables().cooling().range(range.first()..=range.last());
-            let for_a_time = cooling.filter(|(_, row)| row.until.is_some()).map(|(address, _)| *address);
+            let for_a_time = cooling.filter(|(_, row)| row.until.is_some()).map(|(address, _)| address);
             let stray: Vec<IpAddr> = for_a_time.filter(|address| !self.spaces().is_anywhere(*address)).collect();
             for address in stray {
                 self.forget_cooling(address);

@@ -28,9 +28,9 @@ impl Ledger {
             ObjectId::Egress(name) => tables.egresses().get(name).map(|row| (row.source.clone(), row.uid.clone())),
             ObjectId::Node(name) => tables.nodes().get(name).map(|row| (row.source.clone(), row.uid.clone())),
             ObjectId::Pod(namespace, name) => {
-                let bound = self.holders().bound_by_name(namespace, name);
-                if let Some(bound) = bound.and_then(|at| tables.ordinals().get(at)?.pod.as_ref()) {
-                    return Some((bound.source.clone(), bound.pod.uid.clone()));
+                let bound = self.bound_by_name(namespace, name);
+                if let Some(bound) = bound.and_then(|at| tables.ordinals().get(&at)?.pod) {
+                    return Some((bound.source, bound.pod.uid));
                 }
                 self.held_by_pod(namespace, name).into_iter().find_map(|(_, row)| match row.holder {
                     Holder::Pod { pod, source } => Some((source, pod.uid)),
@@ -43,8 +43,8 @@ impl Ledger {
     /// The addresses that the Pod of this name and UID is to use, IPv4 first. None if it is neither bound nor holds
     /// any.
     pub fn addresses_of_pod(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
-        if let Some((id, ordinal)) = self.holders().bound_by_uid(uid) {
-            return Family::ALL.iter().filter_map(|family| self.used_by_pod(id, *ordinal, *family)).collect();
+        if let Some((id, ordinal)) = self.bound_by_uid(uid) {
+            return Family::ALL.iter().filter_map(|family| self.used_by_pod(&id, ordinal, *family)).collect();
         }
         self.granted_to_pod(namespace, name, uid)
     }
@@ -57,12 +57,26 @@ impl Ledger {
 
     /// Whether the Pod of this UID is bound to an ordinal.
     pub fn is_bound(&self, uid: &Name) -> bool {
-        self.holders().bound_by_uid(uid).is_some()
+        self.bound_by_uid(uid).is_some()
     }
 
     /// The addresses that a named owner holds, ascending.
     pub fn addresses_of_owner(&self, name: &Name) -> Vec<IpAddr> {
         self.holders().of_owner(&OwnerKey::Named(name.clone())).collect()
+    }
+
+    /// The grants of the named owners whose names begin with this text.
+    pub fn grants_of_owners<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = GrantRow> + 'a {
+        let from = self.holders().of_owners_from(OwnerKey::Named(prefix.into()));
+        let held =
+            from.take_while(move |(owner, _)| matches!(owner, OwnerKey::Named(name) if name.starts_with(prefix)));
+        held.filter_map(|(_, address)| self.tables().grants().get(&address))
+    }
+
+    /// The grants of Pods outside reservations.
+    pub fn grants_of_pods(&self) -> impl Iterator<Item = GrantRow> + '_ {
+        let held = self.holders().of_owners_from(OwnerKey::Pod(Name::default(), Name::default()));
+        held.filter_map(|(_, address)| self.tables().grants().get(&address))
     }
 
     /// The namespaces of the Pods that hold addresses outside reservations, ascending.
@@ -88,13 +102,14 @@ impl Ledger {
 
     /// The StatefulSet and the ordinal to which a Pod of this name is bound, with the addresses of the ordinal.
     pub fn bound_to(&self, namespace: &Name, name: &Name) -> Option<(StatefulSetId, Held)> {
-        let (id, ordinal) = self.holders().bound_by_name(namespace, name)?;
-        Some((id.clone(), Held::from([(*ordinal, self.held(id, *ordinal))])))
+        let (id, ordinal) = self.bound_by_name(namespace, name)?;
+        let held = Held::from([(ordinal, self.held(&id, ordinal))]);
+        Some((id, held))
     }
 
     fn held(&self, id: &StatefulSetId, ordinal: u32) -> BTreeMap<IpAddr, Name> {
         let addresses = self.addresses_of_ordinal(id, ordinal).into_iter();
-        let pool = |address| Some((address, self.tables().grants().get(&address)?.pool.name.clone()));
+        let pool = |address| Some((address, self.tables().grants().get(&address)?.pool.name));
         addresses.filter_map(pool).collect()
     }
 }

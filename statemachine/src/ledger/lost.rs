@@ -61,7 +61,7 @@ impl Ledger {
     }
 
     /// The row of an address that is kept, although no Pod can run with it any more.
-    pub(super) fn kept_in_vain(&self, address: IpAddr) -> Option<&CoolingRow> {
+    pub(super) fn kept_in_vain(&self, address: IpAddr) -> Option<CoolingRow> {
         self.tables().cooling().get(&address).filter(|row| row.until.is_none() && !self.may_be_in_use(address))
     }
 
@@ -74,7 +74,7 @@ impl Ledger {
 
     /// R19.10
     pub(super) fn tell_pods_ended(&mut self, address: IpAddr) {
-        let kept = self.kept_in_vain(address).cloned();
+        let kept = self.kept_in_vain(address);
         let pool = self.spaces().pool_with(address).cloned();
         let cool_down = pool.as_ref().and_then(|pool| self.tables().pools().get(pool)).map(|row| &row.wanted);
         let (cool_down, strict) = cool_down.map_or((0, false), |wanted| (wanted.cool_down, wanted.strict));

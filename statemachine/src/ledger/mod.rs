@@ -7,7 +7,7 @@
 //!   `observe`, `adopt`, `agents`, `attachments`, `sessions`;
 //! - what follows from them: `work` on a reservation, with `plan` and `retention`, which decide it; `waiting`;
 //! - addresses: `tenants` says whose pools they may come from, `search` finds them, `holding` grants and frees them;
-//! - rows: `state` changes them and what is `derived`, and can take both back; `names` interns their names;
+//! - rows: `state` changes them and what is `derived`, and can take both back;
 //! - questions: `preview`, `views` and `blocks`, `identities`, `check`.
 
 mod adopt;
@@ -21,7 +21,6 @@ mod grants;
 mod holding;
 mod identities;
 mod lost;
-mod names;
 mod nodes;
 mod observe;
 mod outcomes;
@@ -49,7 +48,6 @@ use std::net::IpAddr;
 use crate::change::{Cause, Change, Event};
 use crate::command::StatefulSetId;
 use crate::entry::{Action, Command, Entry};
-use crate::kinds::Kind;
 use crate::object::Source;
 use crate::outcome::{Note, Outcome, Rejection};
 use crate::row::Clock;
@@ -59,6 +57,7 @@ use crate::settings::Policy;
 use crate::stamp::Stamp;
 use crate::{Key, Millis, Name, PoolId, Revision, Row, Tables};
 
+use derived::bindings::Ordinal;
 use derived::holders::{Holders, OwnerKey};
 use derived::spaces::Spaces;
 use derived::waiters::Waiters;
@@ -150,7 +149,7 @@ impl Ledger {
     /// The ledger that has these rows. All that is derived from rows is computed anew.
     pub fn from_rows(rows: impl IntoIterator<Item = (Key, Row)>) -> Result<Ledger, BadRow> {
         let mut ledger = Ledger::new();
-        let restored = ledger.state.restore(&mut rows.into_iter());
+        let restored = rows.into_iter().try_for_each(|(key, row)| ledger.state.restore(key, row));
         restored.map_err(|key| BadRow { key, why: "its value is of another kind".to_owned() })?;
         for pool in ledger.spaces().pools_with_strays() {
             let retired = ledger.tables().retired().get(pool);
@@ -195,7 +194,7 @@ impl Ledger {
         if self.unfinished {
             return Some(0);
         }
-        self.derived().deadlines.first().map(|(time, _)| *time)
+        self.derived().deadlines.first().map(|(time, _)| time)
     }
 
     /// Begins an entry where the one before it ended: R1.6, R1.7.
@@ -225,7 +224,7 @@ impl Ledger {
     fn pass_deadlines(&mut self) {
         while self.has_budget() {
             let first = self.derived().deadlines.first().filter(|(time, _)| *time <= self.now.time);
-            let Some((_, deadline)) = first.cloned() else { break };
+            let Some((_, deadline)) = first else { break };
             self.now.cause = Cause::Deadline;
             match deadline {
                 Deadline::Retention(id, ordinal) => self.end_retention(&id, ordinal),
@@ -362,6 +361,14 @@ impl Ledger {
         &self.derived().holders
     }
 
+    fn bound_by_uid(&self, uid: &str) -> Option<Ordinal> {
+        self.derived().bindings.by_uid(self.tables(), uid)
+    }
+
+    fn bound_by_name(&self, namespace: &str, name: &str) -> Option<Ordinal> {
+        self.derived().bindings.by_name(self.tables(), namespace, name)
+    }
+
     fn waiters(&self) -> &Waiters {
         &self.derived().waiters
     }
@@ -370,11 +377,11 @@ impl Ledger {
         &self.derived().scheduler
     }
 
-    fn put<R: Kind + Derive>(&mut self, key: R::Key, row: R) {
+    fn put<R: Derive>(&mut self, key: R::Key, row: R) {
         self.state.put(key, row);
     }
 
-    fn remove<R: Kind + Derive>(&mut self, key: &R::Key) -> Option<R> {
+    fn remove<R: Derive>(&mut self, key: &R::Key) -> Option<R> {
         self.state.remove(key)
     }
 }

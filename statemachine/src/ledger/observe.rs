@@ -8,6 +8,7 @@ use crate::command::{Observe, Observed};
 use crate::holder::Holder;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::outcome::{Outcome, Rejection};
+use crate::row::GrantRow;
 use crate::waiting::Waiting;
 use crate::{Family, Name};
 
@@ -24,8 +25,8 @@ impl Ledger {
     pub fn unobserved(&self, pool: &Name, list: &[Observed], rebound: &BTreeSet<(StatefulSetId, u32)>) -> Observe {
         let id = PoolId { kind: PoolKind::IpPool, name: pool.clone() };
         let entries = by_address(list);
-        let held_by = |address| match self.tables().grants().get(&address).map(|grant| &grant.holder) {
-            Some(Holder::Ordinal { id, ordinal, .. }) => Some((id.clone(), *ordinal)),
+        let held_by = |address| match self.tables().grants().get(&address).map(|grant| grant.holder) {
+            Some(Holder::Ordinal { id, ordinal, .. }) => Some((id, ordinal)),
             _ => None,
         };
         let is_rebound = |entry: &Observed| {
@@ -89,8 +90,8 @@ impl Ledger {
 
     /// Who is to hold the address of an entry from now on. `None` if its holder keeps it.
     fn holder_by(&self, pool: &PoolId, entry: &Observed, entries: &BTreeMap<IpAddr, &Observed>) -> Option<Holder> {
-        let held_by = self.tables().grants().get(&entry.address).map(|grant| &grant.holder);
-        match held_by {
+        let held_by = self.tables().grants().get(&entry.address).map(|grant| grant.holder);
+        match &held_by {
             Some(holder) if agrees(entry, holder) => return None,
             Some(Holder::Ordinal { id, ordinal, .. }) if self.has_pod(id, *ordinal) => return None,
             None | Some(Holder::Ordinal { .. } | Holder::Observed { .. }) => {}
@@ -101,7 +102,7 @@ impl Ledger {
             Some((id, ordinal)) => Holder::Ordinal { id: id.clone(), ordinal: *ordinal, former: false },
             None => Holder::Observed { owner: entry.owner.clone() },
         };
-        (held_by != Some(&to)).then_some(to)
+        (held_by.as_ref() != Some(&to)).then_some(to)
     }
 
     /// Gives an address to another holder. The reservations that lose or take it are added to `concerned`.
@@ -110,7 +111,7 @@ impl Ledger {
             self.supersede(id, *ordinal, Family::of(address));
             concerned.insert(id.clone());
         }
-        let from = self.tables().grants().get(&address).map(|grant| grant.holder.clone());
+        let from = self.tables().grants().get(&address).map(|grant| grant.holder);
         if let Some(Holder::Ordinal { id, .. }) = &from {
             concerned.insert(id.clone());
         }
@@ -132,10 +133,10 @@ impl Ledger {
         if fixed.clone().next().is_some() && fixed.nth((ordinal - spec.start) as usize) != Some(&entry.address) {
             return false;
         }
-        let current = self.holders().of(id).and_then(|held| held.current(family).get(ordinal));
+        let current = self.holders().of(id).and_then(|held| held.current(family).get(*ordinal));
         current.is_none_or(|current| {
-            let of_pool = self.tables().grants().get(current).is_some_and(|grant| grant.pool == *pool);
-            of_pool && entry_of(*current).is_none_or(|other| other.ordinal != entry.ordinal)
+            let of_pool = self.tables().grants().get(&current).is_some_and(|grant| grant.pool == *pool);
+            of_pool && entry_of(current).is_none_or(|other| other.ordinal != entry.ordinal)
         })
     }
 
@@ -145,12 +146,11 @@ impl Ledger {
         let retired = self.tables().retired().get(pool).into_iter().flat_map(|row| &row.ranges);
         let ranges = in_force.chain(retired);
         let inside = ranges.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
-        inside.map(|(address, _)| *address).filter(|address| self.is_observed(pool, *address))
+        inside.filter(|(_, grant)| is_observed_in(pool, grant)).map(|(address, _)| address)
     }
 
     fn is_observed(&self, pool: &PoolId, address: IpAddr) -> bool {
-        let grant = self.tables().grants().get(&address).filter(|grant| grant.pool == *pool);
-        grant.is_some_and(|grant| matches!(grant.holder, Holder::Observed { .. }))
+        self.tables().grants().get(&address).is_some_and(|grant| is_observed_in(pool, &grant))
     }
 
     pub(super) fn has_pod(&self, id: &StatefulSetId, ordinal: u32) -> bool {
@@ -174,4 +174,8 @@ fn agrees(entry: &Observed, holder: &Holder) -> bool {
         (Holder::Observed { owner }, None) => *owner == entry.owner,
         _ => false,
     }
+}
+
+fn is_observed_in(pool: &PoolId, grant: &GrantRow) -> bool {
+    grant.pool == *pool && matches!(grant.holder, Holder::Observed { .. })
 }

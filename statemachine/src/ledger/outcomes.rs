@@ -30,7 +30,7 @@ impl Ledger {
             }
             Action::Reserve(Reserve { id, .. }) => outcome.waiting.extend(self.recorded_waiting(id)),
             Action::Grant(Grant { owner: Owner::Pod(pod @ PodOwner { ordinal: Some((id, _)), .. }), .. }) => {
-                if let Some((bound, ordinal)) = self.holders().bound_by_uid(&pod.uid).cloned() {
+                if let Some((bound, ordinal)) = self.bound_by_uid(&pod.uid) {
                     outcome.granted = self.used(&bound, ordinal);
                 }
                 outcome.waiting.extend(self.recorded_waiting(id));

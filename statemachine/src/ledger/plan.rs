@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::Ledger;
-use super::derived::holders::{Block, Holdings, OwnerKey};
+use super::derived::holders::{Holdings, OwnerKey};
+use super::derived::runs::{Block, Runs};
 use super::derived::waiters::Condition;
 use super::search::Ask;
 use super::tenants::Tenant;
@@ -14,6 +15,7 @@ use crate::address::offset;
 use crate::command::{Contiguity, ReserveSpec};
 use crate::holder::Holder;
 use crate::object::{PoolId, StatefulSetId};
+use crate::row::CoolingRow;
 use crate::waiting::Waiting;
 
 /// What is to be done for a reservation.
@@ -54,7 +56,7 @@ struct FamilyPlan<'a> {
     pools: Vec<PoolId>,
     fixed: Vec<IpAddr>,
     /// The current addresses by ordinal, as they are once former ones are restored.
-    current: Cow<'a, BTreeMap<u32, IpAddr>>,
+    current: Cow<'a, Runs>,
     /// What the reservation holds of the family, if that is one block of addresses that are all right.
     standing: Option<(PoolId, Block)>,
 }
@@ -143,7 +145,7 @@ impl Ledger {
             let current = Cow::Borrowed(holdings.current(family));
             let mut part = FamilyPlan { spec, family, pools, fixed, current, standing };
             for (ordinal, addresses) in holdings.former(family) {
-                let standing = part.current.get(ordinal).copied();
+                let standing = part.current.get(*ordinal);
                 if standing.is_some_and(|address| self.is_right(&part, *ordinal, address)) {
                     continue;
                 }
@@ -166,11 +168,11 @@ impl Ledger {
     ) -> Vec<(u32, PoolId, IpAddr)> {
         let mut given = Vec::new();
         for address in self.holders().cooling_for(&OwnerKey::Reservation(id.clone())) {
-            let row = self.tables().cooling().get(&address).filter(|row| row.is_closed());
-            let Some(Holder::Ordinal { ordinal, .. }) = row.map(|row| &row.former) else { continue };
+            let row = self.tables().cooling().get(&address).filter(CoolingRow::is_closed);
+            let Some(Holder::Ordinal { ordinal, .. }) = &row.map(|row| row.former) else { continue };
             let Some(part) = families.iter_mut().find(|part| part.family == Family::of(address)) else { continue };
-            let standing = part.current.get(ordinal);
-            let needs = served.contains(ordinal) && standing.is_none_or(|held| !self.is_right(part, *ordinal, *held));
+            let standing = part.current.get(*ordinal);
+            let needs = served.contains(ordinal) && standing.is_none_or(|held| !self.is_right(part, *ordinal, held));
             if let Some(pool) = self.spaces().pool_with(address).filter(|_| needs)
                 && self.is_right(part, *ordinal, address)
             {
@@ -183,9 +185,9 @@ impl Ledger {
     }
 
     /// The pool of an address that is held, or that is given back.
-    fn pool_of(&self, address: IpAddr) -> Option<&PoolId> {
-        let held = self.tables().grants().get(&address).map(|grant| &grant.pool);
-        held.or_else(|| self.spaces().pool_with(address))
+    fn pool_of(&self, address: IpAddr) -> Option<PoolId> {
+        let held = self.tables().grants().get(&address).map(|grant| grant.pool);
+        held.or_else(|| self.spaces().pool_with(address).cloned())
     }
 
     /// What a reservation holds of a family, if that is one block (R4.9) of one of these pools.
@@ -198,7 +200,8 @@ impl Ledger {
 
     /// Whether an address is right for its ordinal: R5.10.
     fn is_right(&self, part: &FamilyPlan<'_>, ordinal: u32, address: IpAddr) -> bool {
-        let stays = self.pool_of(address).is_some_and(|pool| part.pools.contains(pool) && self.is_live(pool, address));
+        let stays =
+            self.pool_of(address).is_some_and(|pool| part.pools.contains(&pool) && self.is_live(&pool, address));
         let bound_to = !part.fixed.is_empty() && part.spec.wanted().contains(&ordinal);
         stays && (!bound_to || part.fixed_for(ordinal) == Some(address))
     }
@@ -227,7 +230,7 @@ impl Ledger {
             return served.clone().filter(|ordinal| !stands.contains(ordinal)).collect();
         }
         let right =
-            |ordinal: &u32| part.current.get(ordinal).is_some_and(|address| self.is_right(part, *ordinal, *address));
+            |ordinal: &u32| part.current.get(*ordinal).is_some_and(|address| self.is_right(part, *ordinal, address));
         served.clone().filter(|ordinal| !right(ordinal)).collect()
     }
 
@@ -258,12 +261,8 @@ impl Ledger {
         if let Some(given) = self.behind_standing(part, &pools, needs, most) {
             return Ok(given);
         }
-        let right: BTreeMap<u32, IpAddr> = part
-            .current
-            .iter()
-            .filter(|(ordinal, address)| self.is_right(part, **ordinal, **address))
-            .map(|(ordinal, address)| (*ordinal, *address))
-            .collect();
+        let right: BTreeMap<u32, IpAddr> =
+            part.current.starting_at(0).filter(|(ordinal, address)| self.is_right(part, *ordinal, *address)).collect();
         if let Some(given) = self.behind_block(id, &pools, &right, needs) {
             return Ok(given);
         }
@@ -309,7 +308,7 @@ impl Ledger {
                 return Err(vec![Waiting::AddressOutside { address, pools: part.pools.clone() }]);
             };
             if let Some(by) = self.taken_by(address, &owner) {
-                return Err(vec![Waiting::AddressHeld { address, by: by.clone() }]);
+                return Err(vec![Waiting::AddressHeld { address, by }]);
             }
             given.push((*ordinal, pool.clone(), address));
         }
@@ -354,7 +353,7 @@ impl Ledger {
         if !in_step {
             return None;
         }
-        let pool = self.pool_of(first)?.clone();
+        let pool = self.pool_of(first)?;
         let space = self.spaces().pool(&pool).filter(|_| open.contains(&pool))?;
         let range = space.range_of(first).filter(|range| range.contains(last))?;
         let mut given = Vec::new();
@@ -374,8 +373,8 @@ impl Ledger {
 
     /// Whether an address cools for the reservation's own sake: R4.4.
     fn cooled_for(&self, id: &StatefulSetId, address: IpAddr) -> bool {
-        let former = self.tables().cooling().get(&address).map(|row| &row.former);
-        matches!(former, Some(Holder::Ordinal { id: other, .. }) if other == id)
+        let former = self.tables().cooling().get(&address).map(|row| row.former);
+        matches!(former, Some(Holder::Ordinal { id: other, .. }) if other == *id)
     }
 
     /// What must hold for a waiting reservation to be met: R8.3. The number of free addresses is enough to know that,

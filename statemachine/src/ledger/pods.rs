@@ -26,12 +26,11 @@ impl Ledger {
     ) -> Result<(), Rejection> {
         self.may_replace(source, pod)?;
         let key = (id.clone(), ordinal);
-        let elsewhere = |ledger: &Ledger| ledger.holders().bound_by_name(&pod.namespace, &pod.name).cloned();
+        let elsewhere = |ledger: &Ledger| ledger.bound_by_name(&pod.namespace, &pod.name);
         for at in [Some(key.clone()), elsewhere(self)].iter().flatten() {
-            let bound = self.tables().ordinals().get(at).and_then(|row| row.pod.as_ref());
+            let bound = self.tables().ordinals().get(at).and_then(|row| row.pod);
             if let Some(BoundPod { pod, source: recorded, .. }) = bound {
-                let owner = OwnerRef::Pod(pod.namespace.clone(), pod.name.clone());
-                may_end("Pod", &owner, recorded, source)?;
+                may_end("Pod", &OwnerRef::Pod(pod.namespace, pod.name), &recorded, source)?;
             }
         }
         self.free_former_pod(&pod.namespace, &pod.name, &pod.uid);
@@ -68,7 +67,7 @@ impl Ledger {
 
     fn use_pools_of(&mut self, id: &StatefulSetId, ordinal: u32, stamp: Stamp) {
         for address in self.addresses_of_ordinal(id, ordinal) {
-            if let Some(pool) = self.tables().grants().get(&address).map(|grant| grant.pool.clone()) {
+            if let Some(pool) = self.tables().grants().get(&address).map(|grant| grant.pool) {
                 self.stamp_use(&pool, address, stamp);
             }
         }
@@ -77,7 +76,7 @@ impl Ledger {
     /// Ends the binding of an ordinal, if it has one.
     pub(super) fn unbind(&mut self, id: &StatefulSetId, ordinal: u32) {
         let key = (id.clone(), ordinal);
-        let Some(mut row) = self.tables().ordinals().get(&key).cloned() else { return };
+        let Some(mut row) = self.tables().ordinals().get(&key) else { return };
         let Some(BoundPod { pod, .. }) = row.pod.take() else { return };
         row.stamp = self.emit(Event::Unbound { id: id.clone(), ordinal, pod });
         self.use_pools_of(id, ordinal, row.stamp);
@@ -109,7 +108,7 @@ impl Ledger {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal))?;
         let pools = &row.pod.as_ref()?.pools;
         let holdings = self.holders().of(id)?;
-        let current = holdings.current(family).get(&ordinal).copied();
+        let current = holdings.current(family).get(ordinal);
         let former = holdings.former(family).get(&ordinal);
         let names = |address: &IpAddr| {
             self.tables().grants().get(address).is_some_and(|grant| pools.contains(&grant.pool.name))
@@ -126,9 +125,9 @@ impl Ledger {
     }
 
     /// The Pod that uses an address of an ordinal, if one does.
-    pub fn pod_using(&self, address: IpAddr) -> Option<&PodRef> {
+    pub fn pod_using(&self, address: IpAddr) -> Option<PodRef> {
         let Holder::Ordinal { id, ordinal, .. } = &self.tables().grants().get(&address)?.holder else { return None };
-        let pod = &self.tables().ordinals().get(&(id.clone(), *ordinal))?.pod.as_ref()?.pod;
+        let pod = self.tables().ordinals().get(&(id.clone(), *ordinal))?.pod?.pod;
         (self.used_by_pod(id, *ordinal, Family::of(address)) == Some(address)).then_some(pod)
     }
 

@@ -127,7 +127,7 @@ impl Ledger {
     fn still_held(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         let kept: BTreeSet<IpAddr> = self.kept_outside(pool, ranges).collect();
         let address = *kept.first()?;
-        let by = self.tables().grants().get(&address)?.holder.clone();
+        let by = self.tables().grants().get(&address)?.holder;
         Some(Waiting::RangeStillHeld { address, by, held: kept.len() as u64 })
     }
 
@@ -137,7 +137,7 @@ impl Ledger {
             return self.still_held(pool, ranges);
         }
         let address = self.kept_outside(pool, ranges).next()?;
-        let by = self.tables().grants().get(&address)?.holder.clone();
+        let by = self.tables().grants().get(&address)?.holder;
         let held = self.spaces().pool(pool)?.held_leaving();
         Some(Waiting::RangeStillHeld { address, by, held: u64::try_from(held).unwrap_or(u64::MAX) })
     }
@@ -148,14 +148,14 @@ impl Ledger {
         let in_force = self.tables().pools().get(pool).map(|row| row.ranges.as_slice()).unwrap_or_default();
         let dropped = in_force.iter().flat_map(|range| range.without_all(ranges));
         let held = dropped.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
-        held.filter(|(_, grant)| grant.pool == *pool).map(|(address, _)| *address).filter(|a| !self.is_chosen(*a))
+        held.filter(|(_, grant)| grant.pool == *pool).map(|(address, _)| address).filter(|a| !self.is_chosen(*a))
     }
 
     fn is_chosen(&self, address: IpAddr) -> bool {
-        let Some(Holder::Egress { name }) = self.tables().grants().get(&address).map(|grant| &grant.holder) else {
+        let Some(Holder::Egress { name }) = self.tables().grants().get(&address).map(|grant| grant.holder) else {
             return false;
         };
-        let items = self.tables().egresses().get(name).map(|row| row.items.as_slice()).unwrap_or_default();
+        let items = self.tables().egresses().get(&name).map(|row| row.items.as_slice()).unwrap_or_default();
         items.iter().any(|item| item.chosen == Some(address))
     }
 

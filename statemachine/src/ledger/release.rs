@@ -32,7 +32,7 @@ impl Ledger {
     /// Why an ordinal is not spare. `None` if it is: R6.22, R6.24.
     fn need(&self, id: &StatefulSetId, ordinal: u32) -> Option<Need> {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal));
-        if let Some(bound) = row.and_then(|row| row.pod.as_ref()) {
+        if let Some(bound) = row.as_ref().and_then(|row| row.pod.as_ref()) {
             return Some(Need::Pod(bound.pod.clone()));
         }
         match self.tables().reservations().get(id).and_then(|row| row.spec.as_ref()) {

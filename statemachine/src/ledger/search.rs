@@ -11,6 +11,7 @@ use crate::free_space::{FreeSpace, Own, Pass, Run};
 use crate::holder::Holder;
 use crate::object::PoolId;
 use crate::outcome::Note;
+use crate::row::CoolingRow;
 #[cfg(feature = "next-rules")]
 use crate::rules;
 use crate::waiting::{PoolRoom, Waiting};
@@ -74,13 +75,13 @@ impl Ledger {
     }
 
     /// Who keeps an owner from an address: its holder, or its former holder if it is closed (R4.24).
-    pub(super) fn taken_by(&self, address: IpAddr, owner: &OwnerKey) -> Option<&Holder> {
+    pub(super) fn taken_by(&self, address: IpAddr, owner: &OwnerKey) -> Option<Holder> {
         if let Some(grant) = self.tables().grants().get(&address) {
-            return Some(&grant.holder);
+            return Some(grant.holder);
         }
-        let row = self.tables().cooling().get(&address).filter(|row| row.is_closed())?;
+        let row = self.tables().cooling().get(&address).filter(CoolingRow::is_closed)?;
         let is_own = !matches!(owner, OwnerKey::Reservation(_)) && OwnerKey::of(&row.former) == *owner;
-        (!is_own).then_some(&row.former)
+        (!is_own).then_some(row.former)
     }
 
     /// Notes if an address that is about to be granted is cooling or in another's headroom: R4.17, R4.20.

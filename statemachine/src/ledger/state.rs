@@ -5,12 +5,11 @@
 //! once. A ledger that is rebuilt from its rows makes the same calls. So what is derived is a function of the rows,
 //! however they came about.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::derived::waiters::Waiters;
 use super::derived::{Derive, Derived};
-use super::names::Names;
-use crate::kinds::{Kind, with_key, with_row};
+use crate::kinds::{with_key, with_row};
 use crate::scheduler::Scheduler;
 use crate::{Key, Row, Tables};
 
@@ -19,7 +18,6 @@ use crate::{Key, Row, Tables};
 pub(super) struct State {
     tables: Tables,
     derived: Derived,
-    names: Names,
     /// Rows as they were before each change of the command in progress, the oldest first.
     journal: Vec<(Key, Option<Row>)>,
     /// The keys of rows changed by the entry in progress.
@@ -50,54 +48,22 @@ impl State {
     }
 
     /// Puts a row.
-    pub(super) fn put<R: Kind + Derive>(&mut self, mut key: R::Key, mut row: R) {
-        row.intern(&mut key, &mut self.names);
-        let old = self.set(&key, row);
+    pub(super) fn put<R: Derive>(&mut self, mut key: R::Key, row: R) {
+        let old = self.set(&mut key, row);
         self.note(R::key(key), old.map(R::row));
     }
 
     /// Removes a row. Returns it as it was, if it was there.
-    pub(super) fn remove<R: Kind + Derive>(&mut self, key: &R::Key) -> Option<R> {
+    pub(super) fn remove<R: Derive>(&mut self, key: &R::Key) -> Option<R> {
         let old = self.unset::<R>(key)?;
         self.note(R::key(key.clone()), Some(old.clone().row()));
         Some(old)
     }
 
-    /// Puts rows as they were stored. The error is the key of a row that is of another kind.
-    pub(super) fn restore(&mut self, rows: &mut dyn Iterator<Item = (Key, Row)>) -> Result<(), Key> {
-        let mut next = rows.next();
-        while let Some((key, row)) = next {
-            next = with_row!((key.clone(), row), |k, r| self.restore_kind(k, r, rows), return Err(key));
-        }
+    /// Puts a row as it was once, and does not note that. The error is its key, if the row is of another kind.
+    pub(super) fn restore(&mut self, mut key: Key, row: Row) -> Result<(), Key> {
+        with_row!((&mut key, row), |k, r| drop(self.set(k, r)), return Err(key));
         Ok(())
-    }
-
-    /// Puts a row, and those of its kind that follow it. Returns the first one that is of another kind.
-    fn restore_kind<R: Kind + Derive>(
-        &mut self,
-        key: R::Key,
-        row: R,
-        rows: &mut dyn Iterator<Item = (Key, Row)>,
-    ) -> Option<(Key, Row)> {
-        let mut other = None;
-        let following = rows.map_while(|(key, row)| R::of(key, row).map_err(|next| other = Some(next)).ok());
-        let interned = std::iter::once((key, row)).chain(following).map(|(mut key, mut row)| {
-            row.intern(&mut key, &mut self.names);
-            (key, row)
-        });
-        // A map that is made at once has full nodes. Ascending inserts would leave them half empty.
-        let table: BTreeMap<R::Key, R> = interned.collect();
-        if R::table(&self.tables).is_empty() {
-            *R::table_mut(&mut self.tables) = table;
-            for (key, row) in R::table(&self.tables) {
-                R::derive(&mut self.derived, &self.tables, key, None, Some(row));
-            }
-        } else {
-            for (key, row) in table {
-                self.set(&key, row);
-            }
-        }
-        other
     }
 
     /// Where the command in progress stands.
@@ -110,9 +76,7 @@ impl State {
         while self.journal.len() > to.0 {
             let Some((key, old)) = self.journal.pop() else { return };
             match old {
-                Some(row) => {
-                    with_row!((key, row), |k, r| drop(self.set(&k, r)), unreachable!("a row under its own key"));
-                }
+                Some(row) => self.restore(key, row).expect("a row is noted under its own key"),
                 None => with_key!(key, |k, R| self.forget::<R>(&k)),
             }
         }
@@ -136,19 +100,19 @@ impl State {
         self.journal.push((key, old));
     }
 
-    fn set<R: Kind + Derive>(&mut self, key: &R::Key, row: R) -> Option<R> {
-        let old = R::table_mut(&mut self.tables).insert(key.clone(), row);
-        let new = R::table(&self.tables).get(key);
-        R::derive(&mut self.derived, &self.tables, key, old.as_ref(), new);
+    fn set<R: Derive>(&mut self, key: &mut R::Key, mut row: R) -> Option<R> {
+        row.share_names(key, &self.tables);
+        let old = R::set(&mut self.tables, key, Some(&row));
+        R::derive(&mut self.derived, &self.tables, key, old.as_ref(), Some(&row));
         old
     }
 
-    fn forget<R: Kind + Derive>(&mut self, key: &R::Key) {
+    fn forget<R: Derive>(&mut self, key: &R::Key) {
         self.unset::<R>(key);
     }
 
-    fn unset<R: Kind + Derive>(&mut self, key: &R::Key) -> Option<R> {
-        let old = R::table_mut(&mut self.tables).remove(key)?;
+    fn unset<R: Derive>(&mut self, key: &R::Key) -> Option<R> {
+        let old = R::set(&mut self.tables, key, None)?;
         R::derive(&mut self.derived, &self.tables, key, Some(&old), None);
         Some(old)
     }

@@ -58,7 +58,7 @@ impl Ledger {
     /// A Pod can be bound to an ordinal, and another Pod of its name can hold addresses outside reservations. The one
     /// with the UID is meant: R14.6.
     fn is_pod_gone(&self, source: &Source, gone: &Gone, namespace: &Name, name: &Name) -> bool {
-        let bound = self.holders().bound_by_name(namespace, name);
+        let bound = self.bound_by_name(namespace, name);
         let bound = bound.and_then(|at| self.declared(&Key::Ordinal(at.clone())));
         if let Some(declared) = bound.filter(|(uid, ..)| *uid == gone.uid) {
             return matches(source, gone, &declared);

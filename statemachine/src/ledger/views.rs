@@ -85,9 +85,9 @@ impl Ledger {
         for ordinal in held.some_ordinals_from(first, most) {
             for address in held.of_ordinal(ordinal) {
                 let Some(grant) = self.tables().grants().get(&address) else { continue };
-                let current = held.current(Family::of(address)).get(&ordinal);
-                let former = current != Some(&address);
-                holdings.push(Holding { ordinal, address, pool: grant.pool.clone(), former });
+                let current = held.current(Family::of(address)).get(ordinal);
+                let former = current != Some(address);
+                holdings.push(Holding { ordinal, address, pool: grant.pool, former });
             }
         }
         holdings

@@ -124,7 +124,7 @@ impl Ledger {
         let held = self.holders().of(id);
         let spent = given.iter().scan(self.now.spent, |spent, (ordinal, _, address)| {
             let before = *spent;
-            let superseded = held.is_some_and(|held| held.current(Family::of(*address)).contains_key(ordinal));
+            let superseded = held.is_some_and(|held| held.current(Family::of(*address)).get(*ordinal).is_some());
             *spent += 1 + u64::from(superseded);
             Some(before)
         });
@@ -153,7 +153,7 @@ impl Ledger {
     fn look_at_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, leaves: Option<Retention>) {
         let Some(plan) = self.plan_ordinal(id, ordinal, leaves) else { return };
         let key = (id.clone(), ordinal);
-        if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.left != plan.left).cloned() {
+        if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.left != plan.left) {
             self.now.spent += 1;
             self.put(key, OrdinalRow { left: plan.left, ..row });
         }
@@ -172,7 +172,7 @@ impl Ledger {
 
     /// The current address of an ordinal.
     pub(super) fn current(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<IpAddr> {
-        self.holders().of(id)?.current(family).get(&ordinal).copied()
+        self.holders().of(id)?.current(family).get(ordinal)
     }
 
     /// What follows for an ordinal whose Pod was bound or unbound: R7.4, R18.6.
@@ -184,15 +184,14 @@ impl Ledger {
         self.end_if_empty(id);
     }
 
-    fn ordinal_rows(&self, id: &StatefulSetId, first: u32) -> impl Iterator<Item = (u32, &OrdinalRow)> {
-        let range = (id.clone(), first)..=(id.clone(), u32::MAX);
-        self.tables().ordinals().range(range).map(|((_, ordinal), row)| (*ordinal, row))
+    fn ordinals_with_rows(&self, id: &StatefulSetId, first: u32) -> impl Iterator<Item = u32> {
+        self.tables().ordinals().keys_in((id.clone(), first)..=(id.clone(), u32::MAX)).map(|(_, ordinal)| ordinal)
     }
 
     /// The ordinals from `first` on that have an address or a row, at most `most` of them.
     pub(super) fn some_ordinals(&self, id: &StatefulSetId, first: u32, most: usize) -> BTreeSet<u32> {
         let mut ordinals = self.holders().of(id).map(|held| held.some_ordinals_from(first, most)).unwrap_or_default();
-        ordinals.extend(self.ordinal_rows(id, first).map(|(ordinal, _)| ordinal).take(most));
+        ordinals.extend(self.ordinals_with_rows(id, first).take(most));
         ordinals.into_iter().take(most).collect()
     }
 
@@ -204,7 +203,7 @@ impl Ledger {
     /// R6.14, R18.25
     pub(super) fn end_if_empty(&mut self, id: &StatefulSetId) {
         let ended = self.tables().reservations().get(id).is_some_and(|row| row.spec.is_none());
-        if ended && self.holders().of(id).is_none() && self.ordinal_rows(id, 0).next().is_none() {
+        if ended && self.holders().of(id).is_none() && self.ordinals_with_rows(id, 0).next().is_none() {
             self.remove::<ReservationRow>(id);
         }
     }
@@ -235,7 +234,7 @@ impl Ledger {
 
     fn retain(&mut self, id: &StatefulSetId, ordinal: u32, retained: Option<Retained>) {
         let key = (id.clone(), ordinal);
-        if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.retained != retained).cloned() {
+        if let Some(row) = self.tables().ordinals().get(&key).filter(|row| row.retained != retained) {
             let until = retained.map(|retained| retained.until);
             let stamp = self.emit(Event::Retained { id: id.clone(), ordinal, until });
             self.put(key, OrdinalRow { retained, stamp, ..row });

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use sled::IVec;
 
-use super::buffered::Writes;
+use super::chunks::Writes;
 use super::disk::{Disk, PART_BYTES, parts};
 use super::error::StoreError;
 use super::key::{META, part_key};

@@ -3,25 +3,22 @@
 //! sled 0.34.7 hands its buffer to another thread for every batch (`PageCache::pin_log`), which costs more than
 //! a small entry itself. Readers see the pending writes as if sled had them.
 
-use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::sync::Mutex;
 
-use sled::{Batch, IVec, Iter, Tree};
+use sled::{IVec, Tree};
 
+use super::chunks::{Chunks, Item, Iter, Writes};
 use super::error::StoreError;
 use super::locks::lock;
 
 /// Pending writes go to sled at the latest when their keys and values have this many bytes.
 const PENDING_BYTES: usize = 256 << 10;
 
-/// New values by key. `None` removes a key.
-pub(crate) type Writes = BTreeMap<IVec, Option<IVec>>;
-
 /// A tree, and the writes that it does not have yet.
 #[derive(Debug)]
 pub(crate) struct BufferedTree {
-    tree: Tree,
+    chunks: Chunks,
     pending: Mutex<Pending>,
 }
 
@@ -34,33 +31,41 @@ struct Pending {
 
 impl BufferedTree {
     pub(crate) fn new(tree: Tree) -> BufferedTree {
-        BufferedTree { tree, pending: Mutex::default() }
+        BufferedTree { chunks: Chunks(tree), pending: Mutex::default() }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
         let pending = lock(&self.pending).writes.get(key).cloned();
-        pending.map_or_else(|| Ok(self.tree.get(key)?), Ok)
+        pending.map_or_else(|| self.chunks.get(key), Ok)
     }
 
     /// The keys and values in a range. This hands the pending writes to sled first.
-    pub(crate) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<Iter, StoreError> {
+    pub(crate) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<Iter<'_>, StoreError> {
         self.write_pending()?;
-        Ok(self.tree.range(range))
+        Ok(self.chunks.range(range))
     }
 
-    /// The last key from `first` to `last` that has the length of `last`. It may have been removed since sled got it.
+    /// The last key from `from` on that is before `to`, with its value. This hands the pending writes to sled first.
+    pub(crate) fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
+        self.write_pending()?;
+        self.chunks.last(from, to)
+    }
+
+    /// The last key of a short range that has the length of `last`, with its value. It may have been removed since sled
+    /// got it.
     ///
-    /// This leaves the pending writes alone. It is only right where keys are put in ascending order.
-    pub(crate) fn last_appended(&self, first: &[u8], last: &[u8]) -> Result<Option<IVec>, StoreError> {
+    /// This leaves the pending writes alone. It is only right where keys are put in ascending order, and only once.
+    pub(crate) fn last_appended(&self, first: &[u8], last: &[u8]) -> Result<Option<Item>, StoreError> {
         let is_wanted = |key: &IVec| key.len() == last.len();
         {
             let pending = lock(&self.pending);
             let mut writes = pending.writes.range(IVec::from(first)..=IVec::from(last));
-            if let Some((key, _)) = writes.rfind(|(key, value)| value.is_some() && is_wanted(key)) {
-                return Ok(Some(key.clone()));
+            if let Some((key, Some(value))) = writes.rfind(|(key, value)| value.is_some() && is_wanted(key)) {
+                return Ok(Some((key.clone(), value.clone())));
             }
         }
-        Ok(self.tree.range(first..=last).keys().rfind(|key| key.as_ref().map_or(true, is_wanted)).transpose()?)
+        let mut stored = self.chunks.range(first..=last);
+        stored.try_fold(None, |found, item| item.map(|item| if is_wanted(&item.0) { Some(item) } else { found }))
     }
 
     /// Makes writes that a crash leaves whole or not at all, and never without the earlier ones.
@@ -82,15 +87,7 @@ impl BufferedTree {
         if pending.writes.is_empty() {
             return Ok(());
         }
-        let mut batch = Batch::default();
-        for (key, value) in &pending.writes {
-            match value {
-                Some(value) => batch.insert(key, value),
-                None => batch.remove(key),
-            }
-        }
-        // After a crash, sled 0.34.7 has a batch whole or not at all (`Tree::apply_batch`).
-        self.tree.apply_batch(batch)?;
+        self.chunks.write(&pending.writes)?;
         *pending = Pending::default();
         Ok(())
     }
@@ -125,10 +122,10 @@ mod tests {
             [b"a1", b"a3", b"a5"].map(|key| tree.get(key).unwrap()),
             [None, Some("old".into()), Some("second".into())]
         );
-        let last = |key: &[u8]| tree.last_appended(b"a", key).unwrap();
+        let last = |key: &[u8]| tree.last_appended(b"a", key).unwrap().map(|(key, _)| key);
         assert_eq!([last(b"a0"), last(b"a4"), last(b"a9")], [None, Some("a3".into()), Some("a5".into())]);
-        assert_eq!(db.len(), 2, "none of this has made sled write");
-        let keys: Vec<IVec> = tree.range("a".."b").unwrap().keys().map(Result::unwrap).collect();
+        assert_eq!(tree.chunks.get(b"a5").unwrap(), None, "none of this has made sled write");
+        let keys: Vec<IVec> = tree.range("a".."b").unwrap().map(|item| item.unwrap().0).collect();
         assert_eq!(keys, ["a3", "a5", "a5-part"].map(IVec::from));
     }
 

@@ -19,10 +19,15 @@ use super::meta::Meta;
 use crate::codec::{self, Kind};
 use crate::{Change, Key, Ledger, Revision, Row};
 
-/// A longer value is cut into parts of this many bytes. sled 0.34.7 writes up to 16 values as one page, and writes the
+/// A longer value is cut into parts of this many bytes. sled 0.34.7 writes up to 16 chunks as one page, and writes the
 /// page again whenever one of them changes. It puts a page of more than 128 KiB into a file of its own, which it never
 /// syncs (`Log::reserve`).
 pub(crate) const PART_BYTES: usize = 4 * 1024;
+
+/// The most changes that are written as one value. They take about 2 KiB, and all are decoded to read one.
+pub(super) const BLOCK_CHANGES: usize = 8;
+/// The most that the format allows.
+const BLOCK_CHANGES_MAX: usize = 16;
 
 /// How many rows are handed to the ledger at a time while they are loaded.
 const LOAD_ROWS: usize = 1_024;
@@ -54,10 +59,14 @@ impl Disk {
 
     /// A value, put together from its parts.
     pub(crate) fn value(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
-        let Some(first) = self.tree.get(key)? else { return Ok(None) };
+        self.tree.get(key)?.map(|first| self.whole(key, first)).transpose()
+    }
+
+    /// The value whose first part is this one.
+    fn whole(&self, key: &[u8], first: IVec) -> Result<IVec, StoreError> {
         let parts = parts(&first);
         if parts == 1 {
-            return Ok(Some(first));
+            return Ok(first);
         }
         let mut whole = first.to_vec();
         for number in 1..parts {
@@ -66,14 +75,22 @@ impl Disk {
                 None => return Err(StoreError::Damaged(format!("part {number} of {} is missing", key_text(key)))),
             }
         }
-        Ok(Some(IVec::from(whole)))
+        Ok(IVec::from(whole))
     }
 
     /// The changes that are stored in one value with this one. None if they are no longer there.
     pub(crate) fn block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
         // The parts of a long value come after its key, and have longer keys.
-        let Some(key) = self.tree.last_appended(&[CHANGES], &changes_key(revision))? else { return Ok(Vec::new()) };
-        let Some(value) = self.value(&key)? else { return Ok(Vec::new()) };
+        let within = |changes: usize| {
+            self.tree.last_appended(&changes_key(revision.saturating_sub(changes as u64 - 1)), &changes_key(revision))
+        };
+        let found = within(BLOCK_CHANGES).transpose().or_else(|| within(BLOCK_CHANGES_MAX).transpose());
+        let Some((key, first)) = found.transpose()? else { return Ok(Vec::new()) };
+        let value = match self.whole(&key, first) {
+            // It was dropped from the history while its parts were read.
+            Err(StoreError::Damaged(_)) if self.tree.get(&key)?.is_none() => return Ok(Vec::new()),
+            value => value?,
+        };
         let changes: Vec<Change> = decode_value(Kind::Changes, &key, &value)?;
         let (first, last) =
             (changes.first().map(|change| change.revision), changes.last().map(|change| change.revision));
@@ -197,7 +214,7 @@ impl Disk {
 
     /// Reads the history and its index. sled 0.34.7 checks every page that it reads (`logger::read_message`).
     pub(super) fn read_history(&self) -> Result<(), StoreError> {
-        guard(|| self.tree.range([CHANGES]..[INDEX + 1])?.try_for_each(|item| Ok(item.map(drop)?)))
+        guard(|| self.tree.range([CHANGES]..[INDEX + 1])?.try_for_each(|item| item.map(drop)))
     }
 
     /// The pairs of the changes that the stored index does not cover.
@@ -226,16 +243,16 @@ impl Disk {
                 meta.rows, meta.digest
             )));
         }
-        let blocks = || self.tree.range([CHANGES]..[CHANGES + 1]);
-        let first = blocks()?.next().transpose()?.and_then(|(key, _)| revision_of(&key));
-        let last = blocks()?.next_back().transpose()?.and_then(|(key, _)| revision_of(&key));
         let kept = meta.history;
-        let right = match (first, last) {
-            (Some(first), Some(last)) => {
-                let ends = self.block(last)?.last().map(|change| change.revision) == Some(kept.last());
-                kept.count() > 0 && ends && !self.block(kept.first)?.is_empty() && first <= kept.first
-            }
-            _ => kept.count() == 0,
+        let begins = |from: Revision| {
+            let first = self.tree.range(&changes_key(from)[..]..&[INDEX][..])?.next().transpose()?;
+            Ok::<_, StoreError>(first.and_then(|(key, _)| revision_of(&key)))
+        };
+        let right = if kept.count() == 0 {
+            begins(0)?.is_none()
+        } else {
+            let ends = self.block(kept.last())?.last().map(|change| change.revision) == Some(kept.last());
+            ends && !self.block(kept.first)?.is_empty() && begins(kept.next)?.is_none()
         };
         if right { Ok(()) } else { Err(StoreError::Damaged(format!("the history is not {kept:?}"))) }
     }

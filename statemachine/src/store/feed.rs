@@ -3,15 +3,13 @@
 
 use super::batch::{StagedBatch, unwritable};
 use super::concern::{IndexPair, hashes};
-use super::disk::Disk;
+use super::disk::{BLOCK_CHANGES, Disk};
 use super::error::StoreError;
 use super::key::changes_key;
 use super::meta::Meta;
 use crate::codec::{self, Kind};
 use crate::{Change, Ledger, Millis, Revision};
 
-/// The most changes of a block. They take about 4 KiB, as much as one part of a long value.
-const BLOCK_CHANGES: usize = 16;
 /// One entry drops up to `TRIM_MIN` changes, or [`TRIM_FACTOR`] times as many as it adds, if that is more. So no entry
 /// takes long after a bound was lowered, and the history comes back to its bounds however much entries add.
 const TRIM_MIN: u64 = 1_000;

@@ -14,6 +14,7 @@ use super::{Store, index};
 use crate::attachment::{AttachmentId, AttachmentRow};
 use crate::change::Event;
 use crate::holder::{Holder, PodRef};
+use crate::kinds::Table;
 use crate::object::StatefulSetId;
 use crate::row::{GrantRow, PlacementRow};
 use crate::stamp::Stamp;
@@ -237,7 +238,7 @@ impl Store {
         if let Whose::Address(address) = whose {
             self.read(|ledger| {
                 let tables = ledger.tables();
-                tables.grants().get(address).into_iter().for_each(|row| add(held(*address, row), row.stamp));
+                tables.grants().get(address).into_iter().for_each(|row| add(held(*address, &row), row.stamp));
                 tables.placements().get(address).into_iter().for_each(|row| add(carried(*address, row), row.stamp));
                 for (id, row) in ledger.attachments_of(*address) {
                     attached(id, row, &mut add);
@@ -256,16 +257,15 @@ impl Store {
     }
 
     /// Reads all rows of a table, some at a time, so that entries need not wait until all are read.
-    fn scan<K: Ord + Clone, R>(&self, table: impl Fn(&Tables) -> &BTreeMap<K, R>, mut each: impl FnMut(&K, &R)) {
+    fn scan<K: Clone, R, T: Table<K, R>>(&self, table: impl Fn(&Tables) -> &T, mut each: impl FnMut(&K, &R)) {
         let mut after = Bound::Unbounded;
         while let Some(last) = self.read(|ledger| {
-            let rows = table(ledger.tables()).range((after.clone(), Bound::Unbounded)).take(ROWS_AT_A_TIME);
+            let rows = table(ledger.tables()).copies(after.clone()).take(ROWS_AT_A_TIME);
             rows.map(|(key, row)| {
-                each(key, row);
+                each(&key, &row);
                 key
             })
             .last()
-            .cloned()
         }) {
             after = Bound::Excluded(last);
         }

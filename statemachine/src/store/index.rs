@@ -15,6 +15,7 @@
 //! but never misses one. The index depends on nothing but the entries that were applied.
 
 use super::batch::{StagedBatch, unwritable};
+use super::chunks::Iter;
 use super::concern::IndexPair;
 use super::disk::{Disk, decode_value, key_text};
 use super::error::StoreError;
@@ -27,7 +28,7 @@ use crate::codec::{self, Kind};
 pub(super) const RUN_CHANGES: u64 = 1_024;
 /// How many runs of one level make one of the next.
 const FAN: u64 = 16;
-/// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 values at a time.
+/// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 of them at a time.
 const PIECE_PAIRS: usize = 124;
 /// The most hashes that one change has: those of its address and of three owners.
 const HASHES_MAX: u64 = 4;
@@ -143,16 +144,16 @@ pub(super) fn find(disk: &Disk, hash: u32, first: Revision, revisions: &mut Vec<
 
 /// The first run that is stored from this one on, on its level or a higher one.
 fn first_run(disk: &Disk, from: Run) -> Result<Option<Run>, StoreError> {
-    let Some(item) = disk.tree.range(&from.start()[..]..&[INDEX + 1][..])?.keys().next() else { return Ok(None) };
-    piece_of(&item?).map(|(run, _)| Some(run))
+    let Some(item) = disk.tree.range(&from.start()[..]..&[INDEX + 1][..])?.next() else { return Ok(None) };
+    piece_of(&item?.0).map(|(run, _)| Some(run))
 }
 
 fn find_in(disk: &Disk, run: Run, hash: u32, first: Revision, revisions: &mut Vec<Revision>) -> Result<(), StoreError> {
     let from = run.piece((hash, first));
     // The piece before may end with pairs of this hash.
-    let before = disk.tree.range(run.start()..from)?.next_back();
+    let before = disk.tree.last(&run.start(), &from)?;
     let behind = disk.tree.range(from..=run.piece((hash, Revision::MAX)))?;
-    for item in before.into_iter().chain(behind) {
+    for item in before.map(Ok).into_iter().chain(behind) {
         let (key, value) = item?;
         let pairs = pairs_of(run, &key, &value)?;
         let from = pairs.partition_point(|found| *found < (hash, first));
@@ -272,7 +273,7 @@ impl Work<'_, '_> {
     /// Continues a merge until `most` pieces are written or nothing is left. Returns how many were written.
     fn merge_into(&mut self, target: Run, most: u64) -> Result<u64, StoreError> {
         let disk = self.staged.disk;
-        let done = match disk.tree.range(target.start()..target.past())?.next_back().transpose()? {
+        let done = match disk.tree.last(&target.start(), &target.past())? {
             Some((key, value)) => pairs_of(target, &key, &value)?.last().copied(),
             None => None,
         };
@@ -307,14 +308,14 @@ impl Work<'_, '_> {
 }
 
 /// A run that is merged into another.
-struct Source {
+struct Source<'a> {
     run: Run,
-    items: sled::Iter,
+    items: Iter<'a>,
     /// The piece that is being merged: its key, its value, its pairs, and the index of the next pair.
     piece: Option<(sled::IVec, sled::IVec, Vec<IndexPair>, usize)>,
 }
 
-impl Source {
+impl Source<'_> {
     fn least(&self) -> Option<IndexPair> {
         self.piece.as_ref().map(|(_, _, pairs, at)| pairs[*at])
     }

@@ -4,6 +4,8 @@
 //! and the log. So there is one rule for every kind of damage. A store that does not open, or whose data does not
 //! check, is set aside, and an empty one without a position takes its place. The caller then rebuilds it.
 //!
+//! From the bottom up, `chunks` keeps records in sled, `buffered` joins the writes of entries, and `disk` loads rows.
+//!
 //! An entry writes its rows, its history, and the store's own record ([`Meta`]) with the caller's position. sled gets the
 //! writes of one or more whole entries as one batch. One thread writes at a time. Readers share the ledger's lock, which nobody holds while sled works.
 
@@ -11,6 +13,7 @@ mod apply;
 mod batch;
 mod buffered;
 mod check;
+mod chunks;
 mod concern;
 mod disk;
 mod error;
@@ -24,6 +27,7 @@ mod kind_digests;
 mod locks;
 mod meta;
 mod open;
+mod records;
 mod restored;
 mod row_digests;
 mod scan;

@@ -29,9 +29,9 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// 64 MiB of sled's pages, 128 MiB of old values, and no time.
+    /// 16 MiB of sled's pages, 128 MiB of old values, and no time.
     fn default() -> Options {
-        Options { cache_bytes: 64 << 20, aside_bytes: 128 << 20, now_seconds: 0 }
+        Options { cache_bytes: 16 << 20, aside_bytes: 128 << 20, now_seconds: 0 }
     }
 }
 

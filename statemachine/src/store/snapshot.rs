@@ -16,6 +16,7 @@ use super::disk::{Disk, sync_path};
 use super::error::StoreError;
 use super::key::META;
 use super::meta::Meta;
+use super::records::{Record, put_record, take_records};
 use crate::Revision;
 use crate::codec::{self, Kind};
 
@@ -125,8 +126,6 @@ pub(super) fn fill(path: &Path, disk: &Disk) -> Result<(), StoreError> {
     disk.tree.write([(META.into(), Some(meta.into()))].into())
 }
 
-type Record<'a> = (&'a [u8], &'a [u8]);
-
 fn read(
     path: &Path,
     mut each: impl FnMut(&[Record<'_>]) -> Result<(), StoreError>,
@@ -163,30 +162,6 @@ fn read(
             _ => return Err(file.bad("a block out of place")),
         }
     }
-}
-
-/// Appends the length of the key, the length of the value (4 bytes each, little-endian), the key and the value.
-fn put_record(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
-    for length in [key.len(), value.len()] {
-        let length = u32::try_from(length).expect("keys are bounded by requests and values by PART_BYTES");
-        block.extend_from_slice(&length.to_le_bytes());
-    }
-    block.extend_from_slice(key);
-    block.extend_from_slice(value);
-}
-
-fn take_records(mut block: &[u8]) -> Option<Vec<Record<'_>>> {
-    let mut records = Vec::new();
-    while !block.is_empty() {
-        let (key, rest) = block.split_first_chunk::<4>()?;
-        let (value, rest) = rest.split_first_chunk::<4>()?;
-        let length = |bytes: &[u8; 4]| usize::try_from(u32::from_le_bytes(*bytes)).ok();
-        let (key, rest) = rest.split_at_checked(length(key)?)?;
-        let (value, rest) = rest.split_at_checked(length(value)?)?;
-        records.push((key, value));
-        block = rest;
-    }
-    Some(records)
 }
 
 struct BlockWriter {

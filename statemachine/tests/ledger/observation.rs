@@ -19,7 +19,7 @@ fn whole(ledger: &Ledger, observe: &Observe) -> Observe {
     let grants = ledger.tables().grants().iter();
     let observed =
         grants.filter(|(_, row)| row.pool == ip_pool(&observe.pool) && matches!(row.holder, Holder::Observed { .. }));
-    let gone = observed.map(|(address, _)| *address).filter(|address| !entries.contains(address)).collect();
+    let gone = observed.map(|(address, _)| address).filter(|address| !entries.contains(address)).collect();
     Observe { gone, ..observe.clone() }
 }
 

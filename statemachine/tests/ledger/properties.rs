@@ -248,7 +248,7 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
         }));
         let tables = ledger.tables();
         for (id, row) in tables.attachments() {
-            cases.insert(match tables.grants().get(&row.addresses[0].address).map(|grant| &grant.holder) {
+            cases.insert(match tables.grants().get(&row.addresses[0].address).map(|grant| grant.holder) {
                 Some(Holder::Ordinal { .. }) => "reserved",
                 Some(_) => "granted",
                 None => "kept",

@@ -57,10 +57,23 @@ fn behind_its_back(dir: &Path) -> sled::Db {
     }
 }
 
-/// Changes what sled holds, behind the store's back.
+/// Changes the records, behind the store's back. This reads and writes chunks as `docs/formats.md` describes them.
 pub fn tamper(dir: &Path, change: impl FnOnce(&sled::Tree)) {
     let db = behind_its_back(dir);
-    change(&db.open_tree("rows").unwrap());
+    let (chunks, records) = (db.open_tree("rows").unwrap(), db.open_tree("records").unwrap());
+    while let Some((_, chunk)) = chunks.pop_min().unwrap() {
+        let mut rest = &snap::raw::Decoder::new().decompress_vec(&chunk).unwrap()[..];
+        while let Some(lengths) = rest.split_off(..8) {
+            let length = |at: usize| u32::from_le_bytes(*lengths[at..].first_chunk().unwrap()) as usize;
+            records.insert(rest.split_off(..length(0)).unwrap(), rest.split_off(..length(4)).unwrap()).unwrap();
+        }
+    }
+    change(&records);
+    while let Some((key, value)) = records.pop_min().unwrap() {
+        let lengths = [key.len(), value.len()].map(|length| u32::try_from(length).unwrap().to_le_bytes());
+        let chunk = snap::raw::Encoder::new().compress_vec(&[lengths.as_flattened(), &key, &value].concat()).unwrap();
+        chunks.insert([&[key[0], 0], &key[1..]].concat(), chunk).unwrap();
+    }
     db.flush().unwrap();
 }
 

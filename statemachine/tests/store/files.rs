@@ -30,7 +30,7 @@ fn a_row_that_is_flipped_on_disk_is_found_while_the_store_is_open() {
         (1..200).map(|n| entry(n, vec![put_pool(PoolKind::IpPool, 0), grant(&format!("owner-{n}"), 0)])).collect();
     apply_all(&store, &entries);
     store.check_files().unwrap();
-    assert!(flip(&dir, "owner-77") > 0, "names are stored as they are");
+    assert!(flip(&dir, "owner-") > 0, "compression leaves the first name of a chunk as it is");
     let rotten = store.check_files().unwrap_err();
     assert!(matches!(&rotten, StoreError::Rotten { kinds } if kinds.contains(&"Grant")), "{rotten}");
     store.condemn(&rotten).unwrap();

@@ -149,7 +149,7 @@ async fn a_row_that_is_flipped_on_disk_stops_its_replica() {
     let database = group.replicas[1].data.join("ledger/rows-1/db");
     eventually("the rows are on disk", async || {
         let bytes = fs::read(&database).expect("reads");
-        let at: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"flipped-17")).collect();
+        let at: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"flipped")).collect();
         let file = fs::File::options().write(true).open(&database).expect("opens");
         for at in &at {
             file.write_all_at(&[bytes[*at] ^ 1], *at as u64).expect("writes");

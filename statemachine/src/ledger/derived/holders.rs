@@ -1,12 +1,13 @@
-//! Who holds which addresses, and where Pods are bound.
+//! Who holds which addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use super::runs::{Block, Runs};
 use super::sets::remove_from;
-use crate::address::number;
-use crate::holder::{Holder, PodRef};
+use crate::holder::Holder;
 use crate::object::StatefulSetId;
+use crate::packed::{PackedSet, pack_enum};
 use crate::{Family, Name};
 
 /// An owner of addresses: R4.4.
@@ -18,6 +19,14 @@ pub(in crate::ledger) enum OwnerKey {
     Egress(Name),
     Observed,
 }
+
+pack_enum!(OwnerKey {
+    0 => Reservation(id: plain),
+    1 => Named(name: plain),
+    2 => Pod(namespace: interned, name: plain),
+    3 => Egress(name: plain),
+    4 => Observed,
+});
 
 impl OwnerKey {
     pub(in crate::ledger) fn of(holder: &Holder) -> OwnerKey {
@@ -31,20 +40,17 @@ impl OwnerKey {
     }
 }
 
-/// An ordinal of a reservation.
-pub(in crate::ledger) type Ordinal = (StatefulSetId, u32);
-
 /// Addresses by owner. Most owners have one address, for which a set of their own would take ten times the memory.
-type ByOwner = BTreeSet<(OwnerKey, IpAddr)>;
+type ByOwner = PackedSet<(OwnerKey, IpAddr)>;
 
 /// The address that sorts before all others.
 const LOWEST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> {
-    all.range((owner.clone(), LOWEST)..).take_while(move |(of, _)| *of == owner).map(|(_, address)| *address)
+    all.starting_at(&(owner.clone(), LOWEST)).take_while(move |(of, _)| *of == owner).map(|(_, address)| address)
 }
 
-/// Who holds which addresses, for whom which ones cool, and where Pods are bound.
+/// Who holds which addresses, and for whom which ones cool.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holders {
     reservations: BTreeMap<StatefulSetId, Holdings>,
@@ -52,8 +58,6 @@ pub(in crate::ledger) struct Holders {
     /// is found by its pool.
     owners: ByOwner,
     cooling: ByOwner,
-    bound_by_uid: BTreeMap<Name, Ordinal>,
-    bound_by_name: BTreeMap<(Name, Name), Ordinal>,
 }
 
 impl Holders {
@@ -67,15 +71,20 @@ impl Holders {
         addresses_of(&self.owners, owner.clone())
     }
 
+    /// The same for all such owners from this one on. Named owners come before Pods.
+    pub(in crate::ledger) fn of_owners_from(&self, first: OwnerKey) -> impl Iterator<Item = (OwnerKey, IpAddr)> + '_ {
+        self.owners.starting_at(&(first, LOWEST))
+    }
+
     /// The namespaces of the Pods that hold addresses outside reservations, ascending. It looks up one Pod for each
     /// namespace and does not read the others.
     pub(in crate::ledger) fn namespaces_of_pods(&self) -> Vec<Name> {
         let mut namespaces: Vec<Name> = Vec::new();
         let mut from = OwnerKey::Pod(Name::default(), Name::default());
-        while let Some((OwnerKey::Pod(namespace, _), _)) = self.owners.range((from, LOWEST)..).next() {
+        while let Some((OwnerKey::Pod(namespace, _), _)) = self.of_owners_from(from).next() {
             // No name has a control character, so no namespace lies between this one and the same with one behind it.
             from = OwnerKey::Pod(format!("{namespace}\0").into(), Name::default());
-            namespaces.push(namespace.clone());
+            namespaces.push(namespace);
         }
         namespaces
     }
@@ -83,14 +92,6 @@ impl Holders {
     /// Addresses that this owner had, and that cool for all others, ascending.
     pub(in crate::ledger) fn cooling_for(&self, owner: &OwnerKey) -> Vec<IpAddr> {
         addresses_of(&self.cooling, owner.clone()).collect()
-    }
-
-    pub(in crate::ledger) fn bound_by_uid(&self, uid: &Name) -> Option<&Ordinal> {
-        self.bound_by_uid.get(uid)
-    }
-
-    pub(in crate::ledger) fn bound_by_name(&self, namespace: &Name, name: &Name) -> Option<&Ordinal> {
-        self.bound_by_name.get(&(namespace.clone(), name.clone()))
     }
 
     pub(super) fn insert(&mut self, holder: &Holder, address: IpAddr) {
@@ -103,7 +104,7 @@ impl Holders {
                 holdings.insert(*ordinal, *former, address);
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => drop(self.owners.insert((OwnerKey::of(holder), address))),
+            Holder::Named { .. } | Holder::Pod { .. } => self.owners.insert(&(OwnerKey::of(holder), address)),
         }
     }
 
@@ -118,70 +119,39 @@ impl Holders {
                 }
             }
             Holder::Egress { .. } | Holder::Observed { .. } => {}
-            Holder::Named { .. } | Holder::Pod { .. } => drop(self.owners.remove(&(OwnerKey::of(holder), address))),
+            Holder::Named { .. } | Holder::Pod { .. } => self.owners.remove(&(OwnerKey::of(holder), address)),
         }
     }
 
     pub(super) fn cool(&mut self, former: &Holder, address: IpAddr) {
-        self.cooling.insert((OwnerKey::of(former), address));
+        self.cooling.insert(&(OwnerKey::of(former), address));
     }
 
     pub(super) fn uncool(&mut self, former: &Holder, address: IpAddr) {
         self.cooling.remove(&(OwnerKey::of(former), address));
-    }
-
-    pub(super) fn bind(&mut self, pod: &PodRef, at: &Ordinal) {
-        self.bound_by_uid.insert(pod.uid.clone(), at.clone());
-        self.bound_by_name.insert((pod.namespace.clone(), pod.name.clone()), at.clone());
-    }
-
-    pub(super) fn unbind(&mut self, pod: &PodRef, at: &Ordinal) {
-        let name = (pod.namespace.clone(), pod.name.clone());
-        if self.bound_by_uid.get(&pod.uid) == Some(at) {
-            self.bound_by_uid.remove(&pod.uid);
-        }
-        if self.bound_by_name.get(&name) == Some(at) {
-            self.bound_by_name.remove(&name);
-        }
     }
 }
 
 /// What a reservation holds, by ordinal. `Family as usize` is the index of a family.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holdings {
-    current: [BTreeMap<u32, IpAddr>; 2],
+    current: [Runs; 2],
     former: [BTreeMap<u32, BTreeSet<IpAddr>>; 2],
-    /// How often each difference between address and ordinal occurs among the current ones. If there is only one
-    /// difference, consecutive ordinals have consecutive addresses.
-    steps: [BTreeMap<u128, u32>; 2],
-}
-
-/// Consecutive ordinals with consecutive addresses. The caller must check that these lie in one range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::ledger) struct Block {
-    pub(in crate::ledger) first: IpAddr,
-    pub(in crate::ledger) last: IpAddr,
-    pub(in crate::ledger) first_ordinal: u32,
-    pub(in crate::ledger) last_ordinal: u32,
-}
-
-fn step(ordinal: u32, address: IpAddr) -> u128 {
-    number(address).wrapping_sub(u128::from(ordinal))
 }
 
 impl Holdings {
     fn is_empty(&self) -> bool {
-        self.current.iter().all(BTreeMap::is_empty) && self.former.iter().all(BTreeMap::is_empty)
+        self.current.iter().all(|runs| runs.len() == 0) && self.former.iter().all(BTreeMap::is_empty)
     }
 
     /// The current address of each ordinal.
-    pub(in crate::ledger) fn current(&self, family: Family) -> &BTreeMap<u32, IpAddr> {
+    pub(in crate::ledger) fn current(&self, family: Family) -> &Runs {
         &self.current[family as usize]
     }
 
     /// How many ordinals have a current address of a family.
     pub(in crate::ledger) fn len(&self, family: Family) -> u32 {
-        u32::try_from(self.current[family as usize].len()).unwrap_or(u32::MAX)
+        self.current[family as usize].len()
     }
 
     /// The former addresses of each ordinal.
@@ -191,22 +161,12 @@ impl Holdings {
 
     /// The block of all current addresses of a family, if they are one.
     pub(in crate::ledger) fn block(&self, family: Family) -> Option<Block> {
-        let current = &self.current[family as usize];
-        let (first_ordinal, first) = current.first_key_value()?;
-        let (last_ordinal, last) = current.last_key_value()?;
-        let whole = current.len() as u64 == u64::from(last_ordinal - first_ordinal) + 1;
-        let in_step = self.steps[family as usize].len() == 1;
-        (whole && in_step).then_some(Block {
-            first: *first,
-            last: *last,
-            first_ordinal: *first_ordinal,
-            last_ordinal: *last_ordinal,
-        })
+        self.current[family as usize].block()
     }
 
     /// The addresses of one ordinal, ascending.
     pub(in crate::ledger) fn of_ordinal(&self, ordinal: u32) -> BTreeSet<IpAddr> {
-        let current = self.current.iter().filter_map(|family| family.get(&ordinal)).copied();
+        let current = self.current.iter().filter_map(|family| family.get(ordinal));
         let former = self.former.iter().filter_map(|family| family.get(&ordinal)).flatten().copied();
         current.chain(former).collect()
     }
@@ -215,7 +175,7 @@ impl Holdings {
     pub(in crate::ledger) fn some_ordinals_from(&self, first: u32, most: usize) -> BTreeSet<u32> {
         // The lowest ordinals of all are among the lowest of each map.
         let current =
-            self.current.iter().flat_map(|family| family.range(first..).take(most).map(|(ordinal, _)| *ordinal));
+            self.current.iter().flat_map(|family| family.starting_at(first).take(most).map(|(ordinal, _)| ordinal));
         let former =
             self.former.iter().flat_map(|family| family.range(first..).take(most).map(|(ordinal, _)| *ordinal));
         current.chain(former).collect::<BTreeSet<u32>>().into_iter().take(most).collect()
@@ -228,28 +188,15 @@ impl Holdings {
             return;
         }
         // While a command runs, an ordinal may have two current addresses for a moment. The later one counts.
-        if let Some(other) = self.current[family].insert(ordinal, address) {
-            self.forget_step(family, step(ordinal, other));
-        }
-        *self.steps[family].entry(step(ordinal, address)).or_default() += 1;
+        self.current[family].insert(ordinal, address);
     }
 
     fn remove(&mut self, ordinal: u32, former: bool, address: IpAddr) {
         let family = Family::of(address) as usize;
         if former {
             remove_from(&mut self.former[family], &ordinal, &address);
-        } else if self.current[family].get(&ordinal) == Some(&address) {
-            self.current[family].remove(&ordinal);
-            self.forget_step(family, step(ordinal, address));
-        }
-    }
-
-    fn forget_step(&mut self, family: usize, step: u128) {
-        if let Some(count) = self.steps[family].get_mut(&step) {
-            *count -= 1;
-            if *count == 0 {
-                self.steps[family].remove(&step);
-            }
+        } else if self.current[family].get(ordinal) == Some(address) {
+            self.current[family].remove(ordinal);
         }
     }
 }

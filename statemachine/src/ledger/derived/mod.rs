@@ -4,8 +4,10 @@
 //! follows from which rows. Nothing else changes the parts, with two exceptions. The scheduler decides first and is
 //! told of the rows after that, and the notes in [`waiters`] about who is worth trying decide nothing.
 
+pub(super) mod bindings;
 pub(super) mod holders;
 pub(super) mod lost;
+pub(super) mod runs;
 mod sets;
 mod shares;
 pub(super) mod spaces;
@@ -15,10 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-use super::names::Intern;
 use crate::attachment::AttachmentId;
 use crate::holder::Holder;
+use crate::kinds::Kind;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
+use crate::packed::{PackedSet, pack_enum};
 use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressItemRow, EgressRest, EgressRow, GrantRow, LostRow,
     NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
@@ -28,6 +31,7 @@ use crate::session::{Liveness, Session};
 use crate::settings::Settings;
 use crate::{Family, Millis, Name, Revision, Tables, pool_spec};
 
+use bindings::Bindings;
 use holders::Holders;
 use lost::LostPods;
 use sets::{insert_into, remove_from};
@@ -42,6 +46,8 @@ pub(super) struct Derived {
     pub(super) spaces: Spaces,
     /// Who holds what.
     pub(super) holders: Holders,
+    /// Where Pods are bound.
+    pub(super) bindings: Bindings,
     /// How much of each pool each Namespace holds.
     pub(super) shares: Shares,
     /// When lost Pods have ended.
@@ -49,7 +55,7 @@ pub(super) struct Derived {
     /// The attachments of each address.
     pub(super) attached: BTreeSet<(IpAddr, AttachmentId)>,
     /// What ends by itself, and when.
-    pub(super) deadlines: BTreeSet<(Millis, Deadline)>,
+    pub(super) deadlines: PackedSet<(Millis, Deadline)>,
     /// Who names which pool.
     pub(super) naming: Naming,
     /// Reservations with work that entries left to the next.
@@ -74,6 +80,13 @@ pub(super) enum Deadline {
     /// The first attachment of a Node without an agent.
     Attachments(Name),
 }
+
+pack_enum!(Deadline {
+    0 => Retention(id: plain, ordinal: plain),
+    1 => CoolDown(address: plain),
+    2 => LostPods(address: plain),
+    3 => Attachments(node: plain),
+});
 
 /// Who names which pool.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -108,10 +121,12 @@ impl Naming {
 }
 
 /// A kind of row from which something may be derived.
-pub(super) trait Derive: Intern {
-    /// A row changed from `old` to `new`. The tables have the new one already. While rows are restored, they also have
-    /// later rows of this kind.
+pub(super) trait Derive: Kind {
+    /// A row changed from `old` to `new`. The tables have the new one already.
     fn derive(derived: &mut Derived, tables: &Tables, key: &Self::Key, old: Option<&Self>, new: Option<&Self>);
+
+    /// Saves memory for a row that is about to be put, and is not packed: it takes equal names from other rows.
+    fn share_names(&mut self, _key: &mut Self::Key, _: &Tables) {}
 }
 
 macro_rules! nothing_is_derived_from {
@@ -279,7 +294,7 @@ impl Derive for CoolingRow {
         }
         if let Some(row) = new {
             if let Some(until) = row.until {
-                derived.deadlines.insert((until, Deadline::CoolDown(*address)));
+                derived.deadlines.insert(&(until, Deadline::CoolDown(*address)));
             }
             derived.holders.cool(&row.former, *address);
             derived.spaces.cool(*address, row);
@@ -327,6 +342,16 @@ impl Derive for AttachmentRow {
             derived.attached.insert((has.address, id.clone()));
         }
         derived.look_at_attachments(tables, &id.node);
+    }
+
+    fn share_names(&mut self, id: &mut AttachmentId, tables: &Tables) {
+        let node = id.node.clone();
+        let Some((other, row)) = tables.attachments_on(&node).next() else { return };
+        let ours = [&mut id.node, &mut id.interface, &mut self.network, &mut self.boot, &mut self.pod.namespace];
+        let ours = ours.into_iter().chain(self.addresses.iter_mut().map(|it| &mut it.gateway));
+        let theirs = [&other.node, &other.interface, &row.network, &row.boot, &row.pod.namespace];
+        let theirs = theirs.into_iter().chain(row.addresses.iter().map(|it| &it.gateway));
+        ours.zip(theirs).filter(|(ours, theirs)| *ours == *theirs).for_each(|(ours, theirs)| ours.clone_from(theirs));
     }
 }
 
@@ -378,15 +403,15 @@ impl Derive for OrdinalRow {
                 derived.deadlines.remove(&deadline(retained.until));
             }
             if let Some(bound) = &row.pod {
-                derived.holders.unbind(&bound.pod, key);
+                derived.bindings.unbind(&bound.pod, key);
             }
         }
         if let Some(row) = new {
             if let Some(retained) = row.retained {
-                derived.deadlines.insert(deadline(retained.until));
+                derived.deadlines.insert(&deadline(retained.until));
             }
             if let Some(bound) = &row.pod {
-                derived.holders.bind(&bound.pod, key);
+                derived.bindings.bind(&bound.pod, key);
             }
         }
     }
@@ -492,7 +517,7 @@ impl Derived {
     fn look_at_attachments(&mut self, tables: &Tables, node: &Name) {
         let deadline = (0, Deadline::Attachments(node.clone()));
         if !tables.agents().contains_key(node) && tables.attachments_on(node).next().is_some() {
-            self.deadlines.insert(deadline);
+            self.deadlines.insert(&deadline);
         } else {
             self.deadlines.remove(&deadline);
         }
@@ -508,7 +533,7 @@ impl Derived {
             self.deadlines.remove(&(end, Deadline::LostPods(address)));
         }
         if let Some(end) = now {
-            self.deadlines.insert((end, Deadline::LostPods(address)));
+            self.deadlines.insert(&(end, Deadline::LostPods(address)));
         }
     }
 

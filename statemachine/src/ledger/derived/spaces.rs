@@ -161,7 +161,7 @@ impl Spaces {
         let mut held: BTreeSet<IpAddr> = self.strays.remove(pool).unwrap_or_default();
         for range in before {
             let inside = tables.grants().range(range.first()..=range.last());
-            held.extend(inside.filter(|(_, grant)| grant.pool == *pool).map(|(address, _)| *address));
+            held.extend(inside.filter(|(_, grant)| grant.pool == *pool).map(|(address, _)| address));
         }
         let mut space = FreeSpace::new(now);
         let strays: BTreeSet<IpAddr> =
@@ -171,7 +171,7 @@ impl Spaces {
         }
         for range in now {
             for (address, row) in tables.cooling().range(range.first()..=range.last()) {
-                cool(&mut space, *address, row);
+                cool(&mut space, address, &row);
             }
         }
         if now.is_empty() {

@@ -50,7 +50,7 @@ impl Fixture {
     }
 
     fn keys(&self) -> BTreeSet<Vec<u8>> {
-        self.disk.tree.range([INDEX]..[INDEX + 1]).unwrap().keys().map(|key| key.unwrap().to_vec()).collect()
+        self.disk.tree.range([INDEX]..[INDEX + 1]).unwrap().map(|item| item.unwrap().0.to_vec()).collect()
     }
 
     fn runs(&self) -> BTreeSet<Run> {

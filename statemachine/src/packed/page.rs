@@ -1,0 +1,67 @@
+//! The bytes of a few entries that follow one another.
+
+/// A page is split when it has more entries. Fewer would take more memory, and more would make a change slower.
+pub(super) const ENTRIES_MAX: usize = 64;
+
+/// Entries, one after the other. It has about as much memory as they need.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Page {
+    bytes: Vec<u8>,
+    /// Where each entry ends.
+    ends: Vec<u32>,
+}
+
+impl Page {
+    pub(super) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    fn start(&self, at: usize) -> usize {
+        if at == 0 { 0 } else { self.ends[at - 1] as usize }
+    }
+
+    pub(super) fn entry(&self, at: usize) -> &[u8] {
+        &self.bytes[self.start(at)..self.ends[at] as usize]
+    }
+
+    pub(super) fn insert(&mut self, at: usize, entry: &[u8]) {
+        let (start, end) = (self.start(at), self.bytes.len());
+        if self.bytes.capacity() - end < entry.len() {
+            self.bytes.reserve_exact(entry.len() + end / 8);
+        }
+        self.bytes.extend_from_slice(entry);
+        self.bytes.copy_within(start..end, start + entry.len());
+        self.bytes[start..start + entry.len()].copy_from_slice(entry);
+        self.ends.insert(at, offset(start));
+        let length = offset(entry.len());
+        self.ends[at..].iter_mut().for_each(|end| *end += length);
+    }
+
+    pub(super) fn remove(&mut self, at: usize) {
+        let (start, end) = (self.start(at), self.ends.remove(at) as usize);
+        self.bytes.drain(start..end);
+        let length = offset(end - start);
+        self.ends[at..].iter_mut().for_each(|end| *end -= length);
+        if self.bytes.len() < self.bytes.capacity() / 2 {
+            self.shrink();
+        }
+    }
+
+    /// Takes the entries from `at` on into a page of their own.
+    pub(super) fn split_off(&mut self, at: usize) -> Page {
+        let start = self.start(at);
+        let ends = self.ends.drain(at..).map(|end| end - offset(start)).collect();
+        let behind = Page { bytes: self.bytes.split_off(start), ends };
+        self.shrink();
+        behind
+    }
+
+    /// Copies are made, because an allocator may leave a block as it is that is told to shrink.
+    fn shrink(&mut self) {
+        *self = self.clone();
+    }
+}
+
+fn offset(bytes: usize) -> u32 {
+    u32::try_from(bytes).expect("requests bound the size of an entry")
+}

@@ -1,0 +1,44 @@
+//! The rows that are packed, and their parts. A name is interned if few of its kind are shared by many rows.
+
+use super::pack::{pack_enum, pack_struct};
+use crate::command::Retention;
+use crate::holder::{Holder, PodRef};
+use crate::object::{PoolId, PoolKind, Source, StatefulSetId};
+use crate::row::{BoundPod, CoolingRow, GrantRow, OrdinalRow, Retained};
+use crate::stamp::Stamp;
+
+pack_struct!(GrantRow { pool: plain, holder: plain, stamp: plain });
+pack_struct!(CoolingRow { since: plain, until: plain, strict: plain, former: plain, pool: plain });
+pack_struct!(OrdinalRow { pod: plain, retained: plain, stamp: plain, left: plain });
+
+pack_struct!(BoundPod { pod: plain, pools: interned, source: plain });
+pack_struct!(PodRef { namespace: interned, name: plain, uid: plain, container_id: plain, interface: interned });
+pack_struct!(PoolId { kind: plain, name: interned });
+pack_struct!(Retained { until: plain, for_ms: plain });
+pack_struct!(Stamp { revision: plain, index: plain, at: plain });
+pack_struct!(StatefulSetId { namespace: interned, name: interned });
+
+pack_enum!(Holder {
+    0 => Ordinal { id: plain, ordinal: plain, former: plain },
+    1 => Named { name: plain, uid: plain, source: plain },
+    2 => Pod { pod: plain, source: plain },
+    3 => Egress { name: plain },
+    4 => Observed { owner: plain },
+});
+
+pack_enum!(PoolKind {
+    0 => IpPool,
+    1 => ExternalIpPool,
+});
+
+pack_enum!(Retention {
+    0 => Retain,
+    1 => Release,
+    2 => After(millis: plain),
+});
+
+pack_enum!(Source {
+    0 => Kubernetes,
+    1 => Manifests(name: interned),
+    2 => Api,
+});
