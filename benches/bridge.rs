@@ -289,7 +289,6 @@ async fn reservations(count: usize, steps: bool) -> Run {
     let watching_all = tokio::spawn(async move { all(&mut told, count, whole).await });
     let ledger = Client::new(&harness.group.endpoints).expect("there are endpoints");
     let reserving = steps.then(|| tokio::spawn(reserved(ledger, count)));
-    let recorded = harness.plane.audit_length();
     let (mut created, mut answered) = (BTreeMap::new(), BTreeMap::new());
     for at in 0..count {
         let name = format!("set-{at:04}");
@@ -302,7 +301,7 @@ async fn reservations(count: usize, steps: bool) -> Run {
     if let Some(reserving) = reserving {
         let reserved = tokio::time::timeout(PATIENCE, reserving).await.expect("all are reserved").expect("it ends");
         print_steps(&created, [("created", &answered), ("in the ledger", &reserved), ("in the status", &seen)]);
-        print_writes(&harness.plane.audit_since(recorded));
+        print_writes(&harness.asked());
     }
     watching.abort();
     run(&created, last_created, &seen)

@@ -130,6 +130,25 @@ fn apply(criterion: &mut Criterion) {
     group.finish();
 }
 
+/// Owners all over a large ledger release their addresses and get them back, so that no two changed rows are neighbours.
+fn scattered(criterion: &mut Criterion) {
+    const OWNERS: u64 = 200_000;
+    let dir = tempfile::tempdir().unwrap();
+    let (mut made, mut next) = (None, 0);
+    criterion.bench_function("store/apply/32 scattered releases and grants an entry", |bencher| {
+        let granting = made.get_or_insert_with(|| {
+            let mut granting = Granting::new(dir.path());
+            granting.entries(OWNERS / 64, 64);
+            granting
+        });
+        bencher.iter(|| {
+            next += 32;
+            let owners = (next - 32..next).map(|nth| nth * 7_919 % OWNERS);
+            granting.apply(owners.flat_map(|n| [release(&owner(n)), grant(n)]));
+        });
+    });
+}
+
 fn whole(criterion: &mut Criterion) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("snapshot");
@@ -461,7 +480,7 @@ fn millions(_: &mut Criterion) {
     million::KINDS.into_iter().filter(|kind| is_asked_for(&format!("a million {kind}"))).for_each(million::measure);
 }
 
-criterion_group!(benches, apply, whole, history, longest_hold, millions);
+criterion_group!(benches, apply, scattered, whole, history, longest_hold, millions);
 
 fn main() {
     match std::env::var_os(million::OPEN) {
