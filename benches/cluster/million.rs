@@ -88,6 +88,7 @@ pub async fn measure(group: &mut Group) {
     let (sending, began) = (asking(), Instant::now());
     serve(group, follower).await;
     say(&format!("in {:.0?} in which a follower starts, gets it and installs it", began.elapsed()), sending).await;
+    println!("  after all that, the leader {}; the follower {}", memory(group, leader), memory(group, follower));
 }
 
 /// Starts a replica, and waits until it answers a linearizable read.
