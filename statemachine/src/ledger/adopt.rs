@@ -343,7 +343,7 @@ impl Ledger {
         }
         let bound = self.tables().ordinals().get(&(id.clone(), ordinal))?.pod?;
         let other = bound.pod.namespace != pod.namespace || bound.pod.name != pod.name;
-        other.then(|| ConflictReason::OrdinalBound { pod: bound.pod.clone() })
+        other.then(|| ConflictReason::OrdinalBound { pod: bound.pod })
     }
 
     /// Grants an address to the Pod itself, so that no one else gets it while the Pod runs: R16.24.

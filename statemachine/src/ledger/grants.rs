@@ -117,7 +117,7 @@ impl Ledger {
 
     /// The addresses that an owner holds, ascending.
     pub(super) fn held_by(&self, owner: &OwnerKey) -> Vec<(IpAddr, GrantRow)> {
-        let row = |address: IpAddr| self.tables().grants().get(&address).map(|row| (address, row.clone()));
+        let row = |address: IpAddr| self.tables().grants().get(&address).map(|row| (address, row));
         self.holders().of_owner(owner).filter_map(row).collect()
     }
 

@@ -97,7 +97,7 @@ impl Ledger {
                 && let Some(grant) = self.tables().grants().get(&address)
             {
                 let revision = grant.stamp.revision;
-                Granted::one(grant.pool.clone(), address, Some(ordinal), revision).add_to(&mut granted);
+                Granted::one(grant.pool, address, Some(ordinal), revision).add_to(&mut granted);
             }
         }
         granted

@@ -92,7 +92,7 @@ impl Ledger {
             && let Some(row) = self.tables().cooling().get(&address)
             && OwnerKey::of(&row.former) != *owner
         {
-            notes.push(Note::WasCooling { former: row.former.clone() });
+            notes.push(Note::WasCooling { former: row.former });
         }
         if let Some(of) = space.headroom_owner(address)
             && !matches!(owner, OwnerKey::Reservation(id) if id == of)

@@ -59,7 +59,7 @@ impl Ledger {
     /// with the UID is meant: R14.6.
     fn is_pod_gone(&self, source: &Source, gone: &Gone, namespace: &Name, name: &Name) -> bool {
         let bound = self.bound_by_name(namespace, name);
-        let bound = bound.and_then(|at| self.declared(&Key::Ordinal(at.clone())));
+        let bound = bound.and_then(|at| self.declared(&Key::Ordinal(at)));
         if let Some(declared) = bound.filter(|(uid, ..)| *uid == gone.uid) {
             return matches(source, gone, &declared);
         }

@@ -219,7 +219,7 @@ impl Ledger {
                 let used = self.used_by_pod(id, *ordinal, family);
                 for address in addresses {
                     let Some(grant) = self.tables().grants().get(address) else { continue };
-                    let group = groups.entry((family, grant.pool.clone())).or_default();
+                    let group = groups.entry((family, grant.pool)).or_default();
                     group.0 |= used == Some(*address);
                     group.1.insert(*address);
                 }

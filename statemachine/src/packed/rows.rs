@@ -1,4 +1,4 @@
-//! The rows that are packed, and their parts. A name is interned if few of its kind are shared by many rows.
+//! The rows that are packed, and their parts. A name is interned if many rows have it, such as that of a pool.
 
 use super::pack::{pack_enum, pack_struct};
 use crate::command::Retention;

@@ -45,7 +45,7 @@ impl BufferedTree {
         Ok(self.chunks.range(range))
     }
 
-    /// The last key from `from` on that is before `to`, with its value. This hands the pending writes to sled first.
+    /// See [`Chunks::last`], also for what may be removed meanwhile. This hands the pending writes to sled first.
     pub(crate) fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
         self.write_pending()?;
         self.chunks.last(from, to)

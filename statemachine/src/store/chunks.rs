@@ -80,14 +80,20 @@ fn no_chunk(key: &[u8]) -> StoreError {
 pub(crate) struct Chunks(pub(super) Tree);
 
 impl Chunks {
-    /// The first chunk from a key of sled on. A batch is seen whole or not at all (`Iter::next`).
-    fn first(&self, from: Bound<&[u8]>) -> Result<Option<Chunk>, StoreError> {
-        self.0.range::<&[u8], _>((from, Bound::Unbounded)).next().transpose()?.map(Chunk::decompress).transpose()
+    /// The first chunk from a key of sled on, unless its first byte is beyond the records up to `to`. A batch is seen
+    /// whole or not at all (`Iter::next`).
+    fn first(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<Option<Chunk>, StoreError> {
+        let to = match to {
+            Bound::Excluded(&[first]) => Bound::Excluded(vec![first]),
+            Bound::Included(&[first, ..]) | Bound::Excluded(&[first, ..]) => Bound::Included(vec![first, UNBOUNDED]),
+            _ => Bound::Unbounded,
+        };
+        self.0.range((from.map(<[u8]>::to_vec), to)).next().transpose()?.map(Chunk::decompress).transpose()
     }
 
     /// The chunk into which a key belongs, if it is there.
     fn chunk_of(&self, key: &[u8]) -> Result<Option<Chunk>, StoreError> {
-        self.0.range(chunk_key(key)..=vec![key[0], UNBOUNDED]).next().transpose()?.map(Chunk::decompress).transpose()
+        self.first(Bound::Included(&chunk_key(key)), Bound::Included(key))
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
@@ -95,7 +101,7 @@ impl Chunks {
         Ok(chunk.records()?.into_iter().find(|(found, _)| *found == key).map(|(_, value)| value.into()))
     }
 
-    /// The records in a range. It has all that are there from its beginning to its end, whatever is written meanwhile.
+    /// The records in a range. None is missed that is there during the whole reading, whatever is written meanwhile.
     pub(super) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Iter<'_> {
         let [from, to] = [range.start_bound(), range.end_bound()].map(|bound| bound.map(|key| key.as_ref().into()));
         let next = from.as_ref().map(|key: &IVec| chunk_key(key).into());
@@ -167,9 +173,9 @@ pub(crate) struct Iter<'a> {
 }
 
 impl Iter<'_> {
-    fn read_chunk(&mut self, from: &Bound<IVec>) -> Result<(), StoreError> {
-        let Some(chunk) = self.chunks.first(from.as_ref().map(|key| &key[..]))? else { return Ok(()) };
-        let [from, to] = [&self.keys.0, &self.keys.1].map(|bound| bound.as_ref().map(|key| &key[..]));
+    fn read_chunk(&mut self, next: &Bound<IVec>) -> Result<(), StoreError> {
+        let [next, from, to] = [next, &self.keys.0, &self.keys.1].map(|bound| bound.as_ref().map(|key| &key[..]));
+        let Some(chunk) = self.chunks.first(next, to)? else { return Ok(()) };
         let inside = chunk.records()?.into_iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&(from, to), *key));
         let read: Vec<Item> = inside.map(|(key, value)| (key.into(), value.into())).collect();
         if !matches!(to, Bound::Included(to) | Bound::Excluded(to) if chunk_key(to)[..] <= chunk.key[..]) {
@@ -276,6 +282,7 @@ mod tests {
             let chunks = chunks();
             chunks.0.insert([7, UNBOUNDED], value).unwrap();
             assert!(matches!(chunks.get(&[7]), Err(StoreError::Damaged(_))), "{value:?}");
+            assert!(chunks.range([6]..[7]).next().is_none(), "the keys before it are sound");
         }
     }
 }

@@ -78,7 +78,7 @@ impl Disk {
         Ok(IVec::from(whole))
     }
 
-    /// The changes that are stored in one value with this one. None if they are no longer there.
+    /// The changes that are stored in one value with this one. None once they are dropped and sled has that.
     pub(crate) fn block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
         // The parts of a long value come after its key, and have longer keys.
         let within = |changes: usize| {
@@ -370,5 +370,27 @@ pub(crate) fn key_text(key: &[u8]) -> String {
     match decode_key(key) {
         Some(key) => format!("{key:?}"),
         None => format!("key {}", key.escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Cause, Event, PoolId, PoolKind};
+
+    #[test]
+    fn every_change_of_the_longest_block_is_found() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = Disk::open(dir.path(), 1 << 20).expect("it opens");
+        let event = Event::Retired { pool: PoolId { kind: PoolKind::IpPool, name: "pool".into() }, held: 0 };
+        let change = |revision| Change { revision, index: 1, at: 1, cause: Cause::Deadline, event: event.clone() };
+        let block: Vec<Change> = (1..=16).map(change).collect();
+        let value = codec::encode(Kind::Changes, &block).expect("it is short");
+        disk.tree.write([((&changes_key(1)).into(), Some(value.into()))].into()).expect("it is written");
+        disk.flush().expect("it is written");
+        for revision in 0..=17 {
+            let found = disk.block(revision).expect("it is sound").len();
+            assert_eq!(found, if (1..=16).contains(&revision) { 16 } else { 0 }, "change {revision}");
+        }
     }
 }

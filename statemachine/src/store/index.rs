@@ -28,7 +28,7 @@ use crate::codec::{self, Kind};
 pub(super) const RUN_CHANGES: u64 = 1_024;
 /// How many runs of one level make one of the next.
 const FAN: u64 = 16;
-/// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 of them at a time.
+/// The most pairs of a piece, which then takes about 1 KiB. sled reads and writes up to 16 chunks at a time.
 const PIECE_PAIRS: usize = 124;
 /// The most hashes that one change has: those of its address and of three owners.
 const HASHES_MAX: u64 = 4;

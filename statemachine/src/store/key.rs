@@ -1,4 +1,4 @@
-//! The keys of rows and history in sled. Rows lie there in the order of [`Key`].
+//! The stored keys of rows and history. Rows lie in the order of [`Key`].
 
 use crate::{Key, Revision};
 

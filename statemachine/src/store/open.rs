@@ -19,7 +19,7 @@ use super::writer::Writer;
 /// How to open a store.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How many bytes of its pages sled may keep in memory.
+    /// The size of sled's cache of pages, in bytes. sled may exceed it by the pages that were read last.
     pub cache_bytes: u64,
     /// How many bytes of old values may be set aside while a snapshot is written. If there are more, the snapshot
     /// fails.
