@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use holdfast_api::connection::Connect;
 
-use crate::disk::FreeSpace;
 use crate::error::Error;
+use crate::storage::disk::FreeSpace;
 
 /// The configuration of a replica.
 #[derive(Clone, Debug)]

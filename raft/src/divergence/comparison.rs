@@ -13,13 +13,13 @@ use holdfast_statemachine::store::KindDigests;
 use super::checkpoints::Checkpoints;
 use super::marks::KEPT;
 use super::rows::{RowSurvey, before};
-use crate::data_dir::Marker;
-use crate::deadline::millis_until;
 use crate::error::Error;
 use crate::lifecycle::Lifecycle;
-use crate::members::Members;
-use crate::peer::{Peers, wire};
+use crate::network::members::Members;
+use crate::network::{Peers, wire};
+use crate::storage::data_dir::Marker;
 use crate::telemetry::Telemetry;
+use crate::time::deadline::millis_until;
 use crate::types::NodeId;
 
 /// How long a replica with another digest may go on, so that the rows that differ can be named.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use holdfast_statemachine::{Store, StoreError};
 
-use crate::disk::DataDisk;
 use crate::error::Error;
 use crate::lifecycle::Lifecycle;
+use crate::storage::disk::DataDisk;
 
 /// Checks the files of the ledger's store from time to time. A replica whose files have lost a row stops. When it starts
 /// again it rebuilds the store from its snapshot and its log.

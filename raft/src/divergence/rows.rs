@@ -13,12 +13,12 @@ use holdfast_statemachine::store::RowDigests;
 use tokio::sync::{Mutex, watch};
 
 use super::marks::Marks;
-use crate::applied::Applied;
-use crate::deadline::millis_until;
-use crate::disk::Watermark;
 use crate::election::Leadership;
-use crate::members::Members;
-use crate::peer::{Peers, wire};
+use crate::network::members::Members;
+use crate::network::{Peers, wire};
+use crate::storage::applied::Applied;
+use crate::storage::disk::Watermark;
+use crate::time::deadline::millis_until;
 use crate::types::{NodeId, Proposal, Raft};
 
 /// The rows of one answer. They fit into a message even with the longest keys.

@@ -4,7 +4,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::deadline::millis;
+use crate::time::deadline::millis;
 
 /// What a follower knows of its leader.
 #[derive(Debug)]

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use openraft::ServerState;
 use tokio::sync::watch;
 
-use crate::applied::Applied;
-use crate::leader_lease::LeaderLease;
 use crate::lifecycle::Lifecycle;
+use crate::storage::applied::Applied;
+use crate::time::leader_lease::LeaderLease;
 use crate::types::Raft;
 
 /// Whether this replica leads.

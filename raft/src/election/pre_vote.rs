@@ -18,8 +18,8 @@ use super::leader_contact::LeaderContact;
 use super::leadership::Leadership;
 use crate::config::Timings;
 use crate::lifecycle::Lifecycle;
-use crate::members::Members;
-use crate::peer::{Peers, wire};
+use crate::network::members::Members;
+use crate::network::{Peers, wire};
 use crate::types::{LogId, Member, NodeId, Raft};
 
 /// Why a replica refuses its vote when it has just started; see [`PreVote::has_just_started`].

@@ -23,8 +23,8 @@ use super::flushed::Flushed;
 use super::record::{LogTypes, RecordId, RecordPayload, RecordVote};
 use super::unsynced::Unsynced;
 use crate::config::{APPEND_BYTES, LogWrites};
-use crate::data_dir::replace_file;
 use crate::error::Error;
+use crate::storage::data_dir::replace_file;
 use crate::telemetry::Telemetry;
 use crate::types::{Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
 

@@ -9,8 +9,8 @@ use holdfast_statemachine::{Store, StoreError};
 use openraft::{RaftSnapshotBuilder, Snapshot};
 
 use super::directory::{SnapshotDir, meta_of};
-use crate::applied::Position;
 use crate::error::Error;
+use crate::storage::applied::Position;
 use crate::telemetry::Telemetry;
 use crate::types::{SnapshotFile, SnapshotMeta, StorageError, TypeConfig};
 

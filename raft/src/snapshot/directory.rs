@@ -7,10 +7,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use holdfast_statemachine::snapshot::{self, SnapshotInfo};
 use holdfast_statemachine::store::StoreError;
 
-use crate::applied::Position;
-use crate::data_dir::sync_parent;
-use crate::disk::DataDisk;
 use crate::error::Error;
+use crate::storage::applied::Position;
+use crate::storage::data_dir::sync_parent;
+use crate::storage::disk::DataDisk;
 use crate::types::{SnapshotFile, SnapshotMeta};
 
 /// The snapshot files of a replica. A file gets its final name only when it is whole and synced.

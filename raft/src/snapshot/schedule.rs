@@ -7,10 +7,10 @@ use tokio::sync::watch;
 
 use super::directory::SnapshotDir;
 use super::transfers::Transfers;
-use crate::applied::Applied;
 use crate::config::SnapshotPolicy;
-use crate::disk::DataDisk;
 use crate::log::LogStore;
+use crate::storage::applied::Applied;
+use crate::storage::disk::DataDisk;
 use crate::types::{NodeId, Raft};
 
 /// A snapshot that was asked for and is not there after this long is asked for again, because it may have failed.

@@ -1,0 +1,408 @@
+//! Adds, promotes, moves, replaces and removes members, as leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use holdfast_api::raft::v1 as pb;
+use openraft::ChangeMembers;
+use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use tokio::sync::{MutexGuard, watch};
+
+use super::change::{late, refused};
+use super::survey::Survey;
+use super::transfer::LeadershipTransfer;
+use crate::error::MemberError;
+use crate::network::members::{Members, matched};
+use crate::network::{Inviter, wire};
+use crate::storage::applied::Applied;
+use crate::types::{Member, NodeId, Raft};
+
+/// How long a change waits before it looks again whether the one before it is committed.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The pause before a replica that could not be reached is asked once more.
+const RECONNECT: Duration = Duration::from_millis(250);
+/// How long a member may take to answer, and to get what the log has when it is asked.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Changes the members, as leader. Every change may be repeated. Each one first completes what an earlier one left half
+/// done.
+pub(crate) struct MemberChanger {
+    pub(crate) node: NodeId,
+    /// `host:port` where this replica says that the others reach it.
+    pub(crate) address: String,
+    pub(crate) raft: Raft,
+    pub(crate) members: Members,
+    pub(crate) inviter: Inviter,
+    pub(crate) survey: Survey,
+    pub(crate) applied: watch::Receiver<Applied>,
+    pub(crate) transfer: LeadershipTransfer,
+    /// Held while the members are changed, and while rules are raised that a new member may not know.
+    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// What became of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Made {
+    /// It is committed.
+    Done,
+    /// This replica was to leave and has transferred its leadership first. The new leader has to make the change.
+    ByNextLeader,
+}
+
+/// Whether a member would count for a quorum now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Standing {
+    /// It answers, and has every entry that the log had when it was asked.
+    Current,
+    /// It answers, and its log ends earlier.
+    Behind { has: u64, of: u64 },
+    /// It does not answer.
+    Silent,
+}
+
+impl Standing {
+    fn of(self, name: &str) -> String {
+        match self {
+            Standing::Current => format!("{name} is up to date"),
+            Standing::Behind { has, of } => format!("{name} has the log up to entry {has} of {of}"),
+            Standing::Silent => format!("{name} does not answer"),
+        }
+    }
+}
+
+/// The right to change the members. There is one change at a time, and it begins with one committed set of voters.
+type Turn<'a> = MutexGuard<'a, ()>;
+
+impl MemberChanger {
+    /// Adds the empty replica at this address as a learner. It catches up afterwards.
+    pub(crate) async fn add_learner(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
+        let turn = self.turn(deadline).await?;
+        if let Some((node, ..)) = self.members.named(name).first() {
+            let there = self.identify(address, deadline).await?.node;
+            if there == *node {
+                return Ok(());
+            }
+            return refused(format!(
+                "a member is named {name} already: if its data is lost, run `holdfast member replace {name}`"
+            ));
+        }
+        self.join(&turn, name, address, deadline).await.map(drop)
+    }
+
+    /// Makes a learner a voter, if its log has all that this one has.
+    pub(crate) async fn promote(&self, name: &str, deadline: Instant) -> Result<(), MemberError> {
+        let turn = self.turn(deadline).await?;
+        let (node, voter) = self.members.one_named(name)?;
+        let Some(member) = self.members.get(node).filter(|_| !voter) else { return Ok(()) };
+        let Some(answer) = self.survey.ask(node, &member, patience(deadline)).await else {
+            return refused(Standing::Silent.of(name));
+        };
+        self.check_build(name, answer.build)?;
+        match self.standing(node, deadline).await {
+            Standing::Current => {}
+            other => return refused(format!("{}: promote it when it has caught up", other.of(name))),
+        }
+        let mut voters = self.members.voters();
+        voters.insert(node);
+        self.check_quorum(&voters, deadline).await?;
+        self.make(&turn, ChangeMembers::AddVoterIds([node].into()), deadline).await
+    }
+
+    /// Removes a member from the group. If that is this replica, it only transfers its leadership.
+    pub(crate) async fn remove(&self, name: &str, deadline: Instant) -> Result<Made, MemberError> {
+        let turn = self.turn(deadline).await?;
+        let (node, voter) = self.members.one_named(name)?;
+        if !voter {
+            return self.make(&turn, ChangeMembers::RemoveNodes([node].into()), deadline).await.map(|()| Made::Done);
+        }
+        let mut voters = self.members.voters();
+        voters.remove(&node);
+        if voters.is_empty() {
+            return refused(format!("{name} is the only voter"));
+        }
+        self.check_quorum(&voters, deadline).await?;
+        if node == self.node {
+            self.transfer.run(None, deadline).await?;
+            return Ok(Made::ByNextLeader);
+        }
+        self.make(&turn, ChangeMembers::RemoveVoters([node].into()), deadline).await.map(|()| Made::Done)
+    }
+
+    /// Changes the address of a member, which listens there already.
+    ///
+    /// openraft 0.9.25 warns that a wrong address can split the group (`ChangeMembers::SetNodes`). Here it cannot,
+    /// because each message names the replica that it is meant for.
+    pub(crate) async fn update(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
+        let turn = self.turn(deadline).await?;
+        let (node, _) = self.members.one_named(name)?;
+        let there = self.identify(address, deadline).await?;
+        if there.node != node {
+            let (other, found) = (&there.name, there.node);
+            return refused(format!(
+                "the replica at {address} is {other} with the id {found:016x}, and the member {name} has the id \
+                 {node:016x}"
+            ));
+        }
+        let member = Member { name: name.to_owned(), address: address.to_owned() };
+        if self.members.get(node).as_ref() == Some(&member) {
+            return Ok(());
+        }
+        self.make(&turn, ChangeMembers::SetNodes([(node, member)].into()), deadline).await
+    }
+
+    /// Puts an empty replica in the place of a member whose data is lost. The new one joins as a learner and catches
+    /// up. Then one joint change gives it the vote of the lost one.
+    pub(crate) async fn replace(
+        &self,
+        name: &str,
+        address: Option<&str>,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        let turn = self.turn(deadline).await?;
+        let former = self.members.named(name);
+        let Some((_, lost, _)) = former.iter().max_by_key(|(_, _, voter)| *voter) else {
+            return Err(MemberError::Unknown { name: name.to_owned() });
+        };
+        let address = address.unwrap_or(&lost.address).to_owned();
+        let node = self.join(&turn, name, &address, deadline).await?;
+        // It may catch up for long. Meanwhile other changes are possible.
+        drop(turn);
+        self.caught_up(node, name, deadline).await?;
+        let turn = self.turn(deadline).await?;
+        let former = self.members.named(name);
+        let others: BTreeSet<NodeId> = former.iter().map(|(other, ..)| *other).filter(|other| *other != node).collect();
+        if others.is_empty() {
+            return Err(MemberError::NothingToReplace { name: name.to_owned() });
+        }
+        let voters = self.members.voters();
+        if !voters.is_disjoint(&others) {
+            let voters: BTreeSet<NodeId> = voters.difference(&others).copied().chain([node]).collect();
+            self.check_quorum(&voters, deadline).await?;
+            self.make(&turn, ChangeMembers::ReplaceAllVoters(voters), deadline).await?;
+        }
+        let left: BTreeSet<NodeId> = others.into_iter().filter(|node| self.members.get(*node).is_some()).collect();
+        if left.is_empty() {
+            return Ok(());
+        }
+        self.make(&turn, ChangeMembers::RemoveNodes(left), deadline).await
+    }
+
+    /// Makes the empty replica at an address a learner. If it is a member already, nothing is done.
+    ///
+    /// No rules are raised during the turn, so the replica is a member before rules are in force that its build may not
+    /// know.
+    async fn join(&self, turn: &Turn<'_>, name: &str, address: &str, deadline: Instant) -> Result<NodeId, MemberError> {
+        let answer = self.identify(address, deadline).await?;
+        if answer.name != name {
+            return refused(format!("the replica at {address} is named {}", answer.name));
+        }
+        self.check_build(name, answer.build.clone())?;
+        let node = answer.node;
+        if self.members.get(node).is_some() {
+            return Ok(node);
+        }
+        if !answer.empty && !self.was_never_added(&answer) {
+            return refused(format!(
+                "the replica at {address} has data of group {:016x}: empty its data directory first",
+                answer.cluster
+            ));
+        }
+        if answer.empty {
+            self.inviter.invite(self.inviter.peers.route(node), address, &BTreeMap::new()).await.or_else(late)?;
+        }
+        let member = Member { name: name.to_owned(), address: address.to_owned() };
+        self.make(turn, ChangeMembers::AddNodes([(node, member)].into()), deadline).await?;
+        Ok(node)
+    }
+
+    /// Whether a replica got entries of this group from a leader that failed before it had committed the addition.
+    fn was_never_added(&self, answer: &pb::IdentifyResponse) -> bool {
+        let is_ours = self.inviter.peers.cluster().is_some_and(|cluster| cluster.0 == answer.cluster);
+        let membership = wire::membership_of(&answer.membership).unwrap_or_default();
+        is_ours && membership.membership().get_node(&answer.node).is_none()
+    }
+
+    /// Refuses a build that does not know the rules in force.
+    fn check_build(&self, name: &str, build: Option<pb::Build>) -> Result<(), MemberError> {
+        let in_force = self.applied.borrow().rules;
+        let known = wire::build_of(build).map_or(0, |build| build.rules);
+        if known >= in_force {
+            return Ok(());
+        }
+        Err(MemberError::Rules { name: name.to_owned(), known, in_force })
+    }
+
+    /// Refuses a set of voters of which too few are there to decide anything. The group would stop with them.
+    async fn check_quorum(&self, voters: &BTreeSet<NodeId>, deadline: Instant) -> Result<(), MemberError> {
+        let quorum = voters.len() / 2 + 1;
+        let name = |node: NodeId| self.members.get(node).map_or_else(|| format!("{node:016x}"), |member| member.name);
+        let standings = voters.iter().map(async |node| (*node, self.standing(*node, deadline).await));
+        let mut standings: FuturesUnordered<_> = standings.collect();
+        let (mut current, mut missing) = (0, BTreeSet::new());
+        while let Some((node, standing)) = standings.next().await {
+            if standing == Standing::Current {
+                current += 1;
+            } else {
+                missing.insert(standing.of(&name(node)));
+            }
+            if current == quorum {
+                return Ok(());
+            }
+        }
+        let (all, missing) = (voters.len(), Vec::from_iter(missing).join(", "));
+        refused(format!("the group would stop, because it would need {quorum} of {all} voters: {missing}"))
+    }
+
+    /// Whether a member would count for a quorum now. Waits a little for one that is about to catch up.
+    async fn standing(&self, node: NodeId, deadline: Instant) -> Standing {
+        if node == self.node {
+            return Standing::Current;
+        }
+        let Some(member) = self.members.get(node) else { return Standing::Silent };
+        if self.survey.ask(node, &member, patience(deadline)).await.is_none() {
+            return Standing::Silent;
+        }
+        if self.caught_up(node, &member.name, Instant::now() + patience(deadline)).await.is_ok() {
+            return Standing::Current;
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        Standing::Behind { has: matched(&metrics, node).unwrap_or(0), of: metrics.last_log_index.unwrap_or(0) }
+    }
+
+    /// Waits until a member has every entry that the log has now. openraft 0.9.25 would call a member up to date that
+    /// lacks thousands of entries, or all entries of a short log (`Raft::add_learner`,
+    /// `Config::replication_lag_threshold`).
+    async fn caught_up(&self, node: NodeId, name: &str, deadline: Instant) -> Result<(), MemberError> {
+        let mut metrics = self.raft.metrics();
+        let wanted = metrics.borrow().last_log_index;
+        let there = metrics.wait_for(|metrics| {
+            metrics.current_leader != Some(metrics.id) || node == metrics.id || matched(metrics, node) >= wanted
+        });
+        match tokio::time::timeout_at(deadline.into(), there).await {
+            Ok(Ok(metrics)) if metrics.current_leader == Some(metrics.id) => Ok(()),
+            Ok(_) => late("this replica no longer leads"),
+            Err(_) => late(format!("{name} is not yet up to date")),
+        }
+    }
+
+    /// Asks the replica at an address who it is.
+    async fn identify(&self, address: &str, deadline: Instant) -> Result<pb::IdentifyResponse, MemberError> {
+        let until = Instant::now() + patience(deadline);
+        let ask = || self.inviter.identify_within(until.saturating_duration_since(Instant::now()), address);
+        match ask().await {
+            // The replica was often started just now. Calls fail until the connection to its predecessor has closed.
+            Err(_) if Instant::now() + 2 * RECONNECT < until => {
+                tokio::time::sleep(RECONNECT).await;
+                ask().await.or_else(refused)
+            }
+            answer => answer.or_else(refused),
+        }
+    }
+
+    /// Waits until no other change is being made, and completes one that was left half done.
+    ///
+    /// Without that, a repeated change would find its result among the members and call it done, while the group still
+    /// needs a quorum of its former voters. The next loss of a replica could then stop the group for good.
+    async fn turn(&self, deadline: Instant) -> Result<Turn<'_>, MemberError> {
+        let turn = tokio::time::timeout_at(deadline.into(), self.changing.lock()).await;
+        let turn = turn.or_else(|_| late("another change of the members is not complete"))?;
+        self.complete(&turn, deadline).await?;
+        Ok(turn)
+    }
+
+    /// Brings the members to one committed set of voters. A change of voters has two steps, and between them its leader
+    /// may fail or its caller may give up.
+    async fn complete(&self, turn: &Turn<'_>, deadline: Instant) -> Result<(), MemberError> {
+        let voter_sets = tokio::time::timeout_at(deadline.into(), self.committed_voter_sets()).await;
+        let voter_sets = voter_sets.or_else(|_| late("an earlier change of the members is not committed yet"))??;
+        let [_, wanted] = voter_sets.as_slice() else { return Ok(()) };
+        if !wanted.contains(&self.node) {
+            // A leader does not remove itself, so that it can learn from the others that it was removed.
+            self.transfer.run(None, deadline).await?;
+            return late("leadership was transferred");
+        }
+        self.make(turn, ChangeMembers::ReplaceAllVoters(wanted.clone()), deadline).await
+    }
+
+    /// Waits until the last change of the members in the log is committed, and returns its sets of voters.
+    async fn committed_voter_sets(&self) -> Result<Vec<BTreeSet<NodeId>>, MemberError> {
+        loop {
+            let committed = self.raft.with_raft_state(|state| {
+                let (last, committed) = (state.membership_state.effective(), state.membership_state.committed());
+                (last.log_id() == committed.log_id()).then(|| last.membership().get_joint_config().clone())
+            });
+            match committed.await {
+                Ok(Some(voter_sets)) => return Ok(voter_sets),
+                Ok(None) => tokio::time::sleep(LOOK_AGAIN).await,
+                Err(stopped) => return late(stopped.to_string()),
+            }
+        }
+    }
+
+    /// Commits a change.
+    async fn make(
+        &self,
+        _: &Turn<'_>,
+        change: ChangeMembers<NodeId, Member>,
+        deadline: Instant,
+    ) -> Result<(), MemberError> {
+        match tokio::time::timeout_at(deadline.into(), self.raft.change_membership(change, false)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) => failed(&error),
+            Err(_) => late("the change is not committed yet"),
+        }
+    }
+
+    /// Tells the group where its leader is, if that was started at another address and elected before an operator told
+    /// it. The others could forward nothing to this replica, not even the operator's request.
+    pub(crate) async fn update_own_address(&self, deadline: Instant) {
+        let Some(known) = self.members.get(self.node).filter(|known| known.address != self.address) else { return };
+        // A replica that was started without its options advertises an address at which no other machine finds it.
+        if is_loopback(&self.address) && !is_loopback(&known.address) {
+            return;
+        }
+        // The group may know it by another name of the same place.
+        if self.inviter.identify(&known.address).await.is_ok_and(|there| there.node == self.node) {
+            return;
+        }
+        match self.update(&known.name, &self.address, deadline).await {
+            Ok(()) => tracing::info!(former = known.address, "the group knows this replica's address now"),
+            Err(error) => tracing::debug!(%error, "the group still knows a former address of this replica"),
+        }
+    }
+
+    /// Completes a change of voters that was left half done, if nobody is at it.
+    pub(crate) async fn complete_change(&self, deadline: Instant) {
+        let Ok(turn) = self.changing.try_lock() else { return };
+        if self.members.voter_sets().len() > 1
+            && let Err(error) = self.complete(&turn, deadline).await
+        {
+            tracing::debug!(%error, "a change of voters is still half done");
+        }
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:") || address.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback())
+}
+
+/// How long to wait for a member, so that enough time is left to make the change.
+fn patience(deadline: Instant) -> Duration {
+    PATIENCE.min(deadline.saturating_duration_since(Instant::now()) / 2)
+}
+
+fn failed<T>(error: &RaftError<NodeId, ClientWriteError<NodeId, Member>>) -> Result<T, MemberError> {
+    match error {
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
+            late("an earlier change of the members is not committed yet")
+        }
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => refused(error.to_string()),
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => late("this replica no longer leads"),
+        RaftError::Fatal(error) => late(error.to_string()),
+    }
+}

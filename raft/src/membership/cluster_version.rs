@@ -1,0 +1,139 @@
+//! The leader puts newer rules in force once all members' builds know them.
+//!
+//! It asks all members, voters and learners, again and again, and decides by the answers of one round alone. What a
+//! member said in an earlier term, or before it was restarted, may no longer be true.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::command::RaiseRules;
+use holdfast_statemachine::rules::{NEWEST, Rules};
+use holdfast_statemachine::{Action, Command, Source, Store};
+
+use super::survey::MemberReport;
+use crate::network::members::Members;
+use crate::request::Proposer;
+use crate::status::{Build, HeldBack, RulesStatus};
+use crate::types::NodeId;
+
+/// The members' names and builds, as the last round found them. Empty while this replica does not lead.
+#[derive(Debug, Default)]
+pub(crate) struct MemberBuilds(Mutex<BTreeMap<NodeId, (String, Option<Build>)>>);
+
+impl MemberBuilds {
+    /// Notes what a round found.
+    pub(crate) fn set(&self, reports: &BTreeMap<NodeId, MemberReport>) {
+        let build = |(node, report): (&NodeId, &MemberReport)| (*node, (report.name.clone(), report.build.clone()));
+        *self.lock() = reports.iter().map(build).collect();
+    }
+
+    /// A member's build, if it said so.
+    pub(crate) fn get(&self, node: NodeId) -> Option<Build> {
+        self.lock().get(&node)?.1.clone()
+    }
+
+    /// The status of the rules. `hold` is the operator's setting; 0 means that there is none.
+    pub(crate) fn rules_status(&self, in_force: Rules, hold: Rules) -> RulesStatus {
+        let builds = self.lock();
+        let known = builds.values().map(|(name, build)| (name, build.as_ref().map(|build| build.rules)));
+        RulesStatus { in_force, known: NEWEST, held_back: held_back(in_force, hold, known) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Option<Build>)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Puts newer rules in force, as leader.
+pub(crate) struct VersionUpgrader {
+    pub(crate) store: Arc<Store>,
+    pub(crate) members: Members,
+    pub(crate) proposer: Arc<Proposer>,
+    /// Held while the members are changed.
+    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) timeout: Duration,
+}
+
+impl VersionUpgrader {
+    /// Raises the rules if all members said in this round that they know newer ones. `term` is the one in which this
+    /// replica leads.
+    pub(crate) async fn raise(&self, term: u64, reports: &BTreeMap<NodeId, MemberReport>) {
+        let (in_force, hold) = self.store.read(|ledger| {
+            let tables = ledger.tables();
+            (tables.clock().rules, tables.settings().rules_hold)
+        });
+        let known = reports.values().map(|report| report.build.as_ref().map(|build| build.rules));
+        let Some(to) = to_raise(in_force, hold, known) else { return };
+        // No replica may join between the answers and the entry, because its build may not know the new rules. One that
+        // joins later is checked against the rules in force.
+        let Ok(_changing) = self.changing.try_lock() else { return };
+        if !self.members.all().iter().map(|(node, ..)| node).eq(reports.keys()) {
+            return;
+        }
+        // The command takes effect only in this term. A later leader may have changed the members.
+        let action = Action::RaiseRules(RaiseRules { to });
+        let commands = vec![Command { source: Source::Api, only_in_term: Some(term), action }];
+        match self.proposer.propose_here(commands, Instant::now() + self.timeout).await {
+            Ok(_) => tracing::info!(rules = to, before = in_force, "newer rules are in force: all members know them"),
+            Err(error) => tracing::warn!(rules = to, %error, "newer rules are not in force yet"),
+        }
+    }
+}
+
+/// The rules to put in force: the newest that every member knows and the hold allows, if they are newer than those in
+/// force.
+fn to_raise(in_force: Rules, hold: Rules, known: impl Iterator<Item = Option<Rules>>) -> Option<Rules> {
+    let by_all = known.map(Option::unwrap_or_default).min()?;
+    let to = if hold == 0 { by_all } else { by_all.min(hold) };
+    (to > in_force).then_some(to)
+}
+
+/// What keeps the newest rules that any member knows from being in force.
+fn held_back<'a>(
+    in_force: Rules,
+    hold: Rules,
+    known: impl Iterator<Item = (&'a String, Option<Rules>)> + Clone,
+) -> Vec<HeldBack> {
+    let newest = known.clone().filter_map(|(_, known)| known).max().unwrap_or_default();
+    if newest <= in_force {
+        return Vec::new();
+    }
+    let behind = known.filter(|(_, known)| known.is_none_or(|known| known < newest));
+    let mut by: Vec<_> = behind.map(|(name, known)| HeldBack::Member { name: name.clone(), known }).collect();
+    if hold != 0 && hold < newest {
+        by.push(HeldBack::Operator { hold });
+    }
+    by
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_are_raised_to_the_newest_that_all_know_and_the_hold_allows() {
+        let raised = |in_force, hold, known: &[Option<Rules>]| to_raise(in_force, hold, known.iter().copied());
+        assert_eq!(raised(1, 0, &[Some(2), Some(3), Some(2)]), Some(2));
+        assert_eq!(raised(1, 0, &[Some(2), Some(1), Some(2)]), None, "one member knows only rules 1");
+        assert_eq!(raised(1, 0, &[Some(2), None, Some(2)]), None, "one member did not answer");
+        assert_eq!(raised(2, 0, &[Some(2), Some(2), Some(2)]), None, "rules 2 are in force");
+        assert_eq!(raised(2, 0, &[Some(1), Some(2), Some(2)]), None, "rules are never lowered");
+        assert_eq!(raised(1, 1, &[Some(3), Some(3), Some(3)]), None, "the hold allows no more");
+        assert_eq!(raised(1, 2, &[Some(3), Some(3), Some(3)]), Some(2), "the hold allows rules 2");
+        assert_eq!(raised(1, 9, &[Some(3), Some(3), Some(3)]), Some(3));
+        assert_eq!(raised(1, 0, &[]), None);
+    }
+
+    #[test]
+    fn what_holds_the_rules_back_is_named() {
+        let names = ["a".to_owned(), "b".to_owned(), "c".to_owned()];
+        let held = |in_force, hold, known: [Option<Rules>; 3]| held_back(in_force, hold, names.iter().zip(known));
+        let member = |name: &str, known| HeldBack::Member { name: name.to_owned(), known };
+        assert_eq!(held(1, 0, [Some(1), None, Some(1)]), [], "no member knows newer ones");
+        assert_eq!(held(1, 0, [Some(2), Some(1), Some(2)]), [member("b", Some(1))]);
+        assert_eq!(held(1, 1, [Some(2), None, Some(2)]), [member("b", None), HeldBack::Operator { hold: 1 }]);
+        assert_eq!(held(1, 2, [Some(2), Some(2), Some(2)]), [], "they are about to be raised");
+        assert_eq!(held(2, 0, [Some(2), None, Some(2)]), [], "rules 2 are in force");
+    }
+}

@@ -1,0 +1,44 @@
+//! Has a group make a change that a replica outside of it was asked for.
+//!
+//! An operator may run `holdfast member replace` where the empty replica is, such as in its Pod. That replica has no
+//! leader to ask, but it knows the initial members of its group.
+
+use std::time::{Duration, Instant};
+
+use holdfast_api::raft::v1 as pb;
+
+use super::change::MemberChange;
+use super::router::send;
+use crate::error::MemberError;
+use crate::network::Inviter;
+use crate::time::deadline::pause_before_retry;
+
+/// Asks the replicas at these addresses for a change until one of them leads.
+pub(crate) async fn ask_group(
+    inviter: &Inviter,
+    addresses: &[String],
+    change: &MemberChange,
+    deadline: Instant,
+) -> Result<(), MemberError> {
+    let mut why = "this replica belongs to no group and knows no member of one".to_owned();
+    loop {
+        for address in addresses {
+            let answer = match inviter.identify(address).await {
+                Ok(answer) if answer.cluster != 0 => answer,
+                Ok(_) => continue,
+                Err(error) => {
+                    why = error;
+                    continue;
+                }
+            };
+            let route = pb::Route { cluster: answer.cluster, target: answer.node };
+            match send(&inviter.peers, address, route, change, deadline).await {
+                Ok(done) => return done,
+                Err(error) => why = error,
+            }
+        }
+        if addresses.is_empty() || !pause_before_retry(Duration::from_secs(1), deadline).await {
+            return Err(MemberError::NotReady { why });
+        }
+    }
+}

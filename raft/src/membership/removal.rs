@@ -1,0 +1,83 @@
+//! Notices that this replica was removed from its group.
+//!
+//! openraft 0.9.25 sends a removed member nothing more, not even the entry that removes it
+//! (`ReplicationHandler::append_membership`). So a replica that hears of no leader asks the others who the members are.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::join_all;
+use holdfast_statemachine::Store;
+
+use crate::config::Timings;
+use crate::election::{LeaderContact, Leadership};
+use crate::error::Error;
+use crate::lifecycle::Lifecycle;
+use crate::network::{Inviter, wire};
+use crate::storage::applied::Position;
+use crate::storage::data_dir::Marker;
+use crate::types::{NodeId, StoredMembership};
+
+/// Stops this replica once it was removed.
+pub(crate) struct Removal {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) store: Arc<Store>,
+    pub(crate) inviter: Inviter,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) contact: Arc<LeaderContact>,
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) timings: Timings,
+}
+
+impl Removal {
+    /// Asks the others whenever this replica has heard of no leader for the maximum election timeout.
+    pub(crate) async fn watch(self) {
+        loop {
+            let silent_since = Instant::now();
+            tokio::time::sleep(self.timings.election_max).await;
+            let hears = self.contact.last_followed().is_some_and(|heard| heard > silent_since);
+            if hears || self.leadership.term().is_some() {
+                continue;
+            }
+            if let Some(index) = self.removed_by().await {
+                return self.stop(index);
+            }
+        }
+    }
+
+    /// The index of a committed membership without this replica that is later than one with it. An id that was removed
+    /// is never added again.
+    async fn removed_by(&self) -> Option<u64> {
+        let own = Position::decode(self.store.position().as_deref()).ok()?.membership;
+        own.membership().get_node(&self.node)?;
+        let others = own.membership().nodes().filter(|(node, _)| **node != self.node);
+        let answers = join_all(others.map(|(_, member)| self.inviter.identify(&member.address))).await;
+        let cluster = self.inviter.peers.cluster()?;
+        let of_group = answers.into_iter().flatten().filter(|answer| answer.cluster == cluster.0);
+        let memberships = of_group.filter_map(|answer| wire::membership_of(&answer.membership).ok());
+        let without = |theirs: &StoredMembership| {
+            theirs.log_id() > own.log_id() && theirs.membership().get_node(&self.node).is_none()
+        };
+        memberships.filter(without).filter_map(|theirs| theirs.log_id().map(|id| id.index)).max()
+    }
+
+    fn stop(&self, index: u64) {
+        let group = self.inviter.peers.cluster().map_or_else(String::new, |cluster| format!("{cluster} "));
+        let what = format!("{} was removed from group {group}by entry {index} or before", self.name);
+        if let Err(error) = Marker::Removed.write(&self.data_dir, &what) {
+            tracing::error!(%error, "the marker of a removed replica cannot be written: it will start again");
+        }
+        self.lifecycle.fail(&Error::Removed { path: self.data_dir.clone(), what, name: self.name.clone() });
+    }
+}
+
+/// Refuses the data directory of a replica that was removed from its group.
+pub(crate) fn refuse_removed(data_dir: &Path, name: &str) -> Result<(), Error> {
+    match Marker::Removed.read(data_dir)? {
+        Some(what) => Err(Error::Removed { path: data_dir.to_owned(), what, name: name.to_owned() }),
+        None => Ok(()),
+    }
+}

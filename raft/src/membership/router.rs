@@ -1,0 +1,129 @@
+//! Has the leader make a change, whichever replica was asked.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_api::raft::v1 as pb;
+
+use super::change::MemberChange;
+use super::changer::{Made, MemberChanger};
+use crate::election::Leadership;
+use crate::error::MemberError;
+use crate::network::members::Members;
+use crate::network::{Peers, refusal};
+use crate::time::deadline::{millis_until, pause_before_retry};
+
+/// Makes changes here if this replica leads, else forwards them to the leader.
+pub(crate) struct ChangeRouter {
+    pub(crate) changer: Arc<MemberChanger>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) members: Members,
+    pub(crate) peers: Peers,
+    pub(crate) heartbeat: Duration,
+}
+
+impl ChangeRouter {
+    /// Has the leader make a change. If a leader steps down or does not answer, the change is repeated until the
+    /// deadline, which is harmless for every change.
+    pub(crate) async fn change(&self, change: &MemberChange, deadline: Instant) -> Result<(), MemberError> {
+        // An attempt whose answer was lost may have made the change. The next one then finds nobody to remove or replace.
+        let leaving = match change {
+            MemberChange::Remove(name) | MemberChange::Replace(name, _) => self.members.named(name),
+            _ => Vec::new(),
+        };
+        let has_left = || leaving.iter().any(|(node, ..)| self.members.get(*node).is_none());
+        let answered = |answer| match answer {
+            Err(error) if was_made(change, &error, !leaving.is_empty(), has_left()) => Ok(()),
+            answer => answer,
+        };
+        // The next leader would transfer its own leadership.
+        let is_transfer = matches!(change, MemberChange::Transfer(_));
+        loop {
+            let why = if self.leadership.term().is_some() {
+                match self.change_here(change, deadline).await {
+                    Ok(Made::Done) => return Ok(()),
+                    Ok(Made::ByNextLeader) => "leadership was transferred".to_owned(),
+                    Err(MemberError::Deadline { why }) if !is_transfer => why,
+                    Err(error) => return answered(Err(error)),
+                }
+            } else if let Some((node, member)) = self.members.other_leader() {
+                match send(&self.peers, &member.address, self.peers.route(node), change, deadline).await {
+                    Err(why) => why,
+                    Ok(Err(MemberError::Deadline { why })) if !is_transfer => why,
+                    Ok(answer) => return answered(answer),
+                }
+            } else {
+                "no leader is known".to_owned()
+            };
+            if !pause_before_retry(self.heartbeat, deadline).await {
+                return Err(MemberError::Deadline { why });
+            }
+        }
+    }
+
+    /// Makes a change as leader.
+    pub(crate) async fn change_here(&self, change: &MemberChange, deadline: Instant) -> Result<Made, MemberError> {
+        let changer = &self.changer;
+        match change {
+            MemberChange::Replace(name, address) => changer.replace(name, address.as_deref(), deadline).await?,
+            MemberChange::AddLearner(name, address) => changer.add_learner(name, address, deadline).await?,
+            MemberChange::Promote(name) => changer.promote(name, deadline).await?,
+            MemberChange::Update(name, address) => changer.update(name, address, deadline).await?,
+            MemberChange::Remove(name) => return changer.remove(name, deadline).await,
+            MemberChange::Transfer(to) => changer.transfer.run(to.as_deref(), deadline).await?,
+        }
+        Ok(Made::Done)
+    }
+}
+
+/// Whether an error says that an earlier attempt has made the change. `was_member`: somebody had the name before the first
+/// attempt. `has_left`: one of these is no member any more.
+///
+/// The latter alone proves no replacement. It may be the new replica, whose addition the next leader has undone.
+fn was_made(change: &MemberChange, error: &MemberError, was_member: bool, has_left: bool) -> bool {
+    match (change, error) {
+        (MemberChange::Remove(_), MemberError::Unknown { .. }) => was_member,
+        (MemberChange::Replace(..), MemberError::NothingToReplace { .. }) => has_left,
+        _ => false,
+    }
+}
+
+/// Asks the replica at an address, which may lead, for a change. `Err`: it has not made the change, or its answer is
+/// lost. The request is to be repeated.
+pub(super) async fn send(
+    peers: &Peers,
+    address: &str,
+    route: pb::Route,
+    change: &MemberChange,
+    deadline: Instant,
+) -> Result<Result<(), MemberError>, String> {
+    let mut client = peers.messages(address).map_err(|status| status.to_string())?;
+    let request = pb::ChangeMembersRequest {
+        route: Some(route),
+        timeout_ms: millis_until(deadline),
+        change: Some(change.to_wire()),
+    };
+    let answer = tokio::time::timeout_at(deadline.into(), client.change_members(request)).await;
+    let answer = answer.map_err(|_| "the leader did not answer")?;
+    match answer.map_err(|status| status.message().to_owned())?.into_inner().refused {
+        None => Ok(Ok(())),
+        Some(refused) => refusal::member_error_of(&refused).map(Err),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_replacement_counts_as_made_only_if_the_leader_finds_nothing_to_replace() {
+        let counts = |error: &MemberError, has_left| {
+            let forwarded = refusal::member_error_of(&refusal::of_member_change(error.clone())).expect("it is final");
+            was_made(&MemberChange::Replace("b".to_owned(), None), &forwarded, true, has_left)
+        };
+        let nothing_to_replace = MemberError::NothingToReplace { name: "b".to_owned() };
+        assert!(counts(&nothing_to_replace, true));
+        assert!(!counts(&nothing_to_replace, false), "the member had its data all the time");
+        assert!(!counts(&MemberError::Refused { why: "b.test:7701 does not answer".to_owned() }, true));
+    }
+}

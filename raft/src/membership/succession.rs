@@ -1,0 +1,112 @@
+//! Notices that a new group was restored from this replica's group. Both would give the same addresses.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_api::raft::v1::IdentifyResponse;
+
+use crate::election::LeaderContact;
+use crate::error::Error;
+use crate::lifecycle::Lifecycle;
+use crate::network::Inviter;
+use crate::storage::data_dir::Marker;
+use crate::types::{ClusterId, Member, NodeId, Raft};
+
+/// Stops this replica once it finds its group's successor at the address of a member.
+pub(crate) struct Succession {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) raft: Raft,
+    pub(crate) inviter: Inviter,
+    pub(crate) contact: Arc<LeaderContact>,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+impl Succession {
+    /// Asks at the start, which is before this replica may vote, and then whenever it follows no leader. So a leader
+    /// asks, too: the lost members may come back together and be a quorum.
+    pub(crate) async fn watch(self) {
+        loop {
+            if let Some(what) = self.successor().await {
+                if let Err(error) = Marker::Superseded.write(&self.data_dir, &what) {
+                    tracing::error!(%error, "the marker of a superseded replica cannot be written");
+                }
+                return self.lifecycle.fail(&Error::Superseded { path: self.data_dir, what, name: self.name });
+            }
+            loop {
+                let heard = self.contact.last_followed();
+                tokio::time::sleep(self.inviter.timings.election_max).await;
+                if self.contact.last_followed() == heard {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Says which group has taken the place of this replica's, if one has.
+    async fn successor(&self) -> Option<String> {
+        // Neither the ledger's store nor openraft's metrics need have the members right after the start.
+        let members = self.raft.with_raft_state(|state| {
+            let nodes = state.membership_state.effective().nodes();
+            nodes.map(|(node, member)| (*node, member.clone())).collect::<BTreeMap<NodeId, Member>>()
+        });
+        let members = members.await.ok()?;
+        let own = self.inviter.peers.cluster()?;
+        let mut answers = FuturesUnordered::new();
+        for (_, member) in members.iter().filter(|(node, _)| **node != self.node) {
+            answers.push(self.inviter.identify(&member.address));
+        }
+        while let Some(answer) = answers.next().await {
+            if let Ok(answer) = answer
+                && supersedes(&answer, own, &members)
+            {
+                let (next, name) = (ClusterId(answer.cluster), answer.name);
+                return Some(format!("group {own} was superseded by group {next}, which was restored at {name}"));
+            }
+        }
+        None
+    }
+}
+
+/// Whether the replica that answers at a member's address has taken the place of the group `own`.
+///
+/// Its snapshot may know none of the members, if it was restored before or they were all replaced since. Then the name
+/// counts. Two such groups may each find the other, so only the older one gives way.
+fn supersedes(answer: &IdentifyResponse, own: ClusterId, members: &BTreeMap<NodeId, Member>) -> bool {
+    if answer.former.iter().any(|node| members.contains_key(node)) {
+        return answer.cluster != own.0;
+    }
+    let was_restored = !answer.former.is_empty();
+    was_restored && answer.cluster > own.0 && members.values().any(|member| member.name == answer.name)
+}
+
+/// Refuses the data directory of a replica whose group was superseded.
+pub(crate) fn refuse_superseded(data_dir: &Path, name: &str) -> Result<(), Error> {
+    match Marker::Superseded.read(data_dir)? {
+        Some(what) => Err(Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_gives_way_to_one_restored_from_it_or_restored_later_under_the_name_of_a_member() {
+        let members = BTreeMap::from([(1, Member { name: "a".to_owned(), ..Member::default() })]);
+        let ends = |cluster, name: &str, former| {
+            let answer = IdentifyResponse { cluster, name: name.to_owned(), former, ..IdentifyResponse::default() };
+            supersedes(&answer, ClusterId(20), &members)
+        };
+        assert!(ends(10, "x", vec![1]), "ids count, whatever the clocks said");
+        assert!(ends(30, "a", vec![9]));
+        assert!(!ends(10, "a", vec![9]), "it is older");
+        assert!(!ends(20, "a", vec![9]), "it is of this group");
+        assert!(!ends(30, "x", vec![9]), "it has only the address");
+        assert!(!ends(30, "a", vec![]), "it was not restored");
+    }
+}

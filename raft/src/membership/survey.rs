@@ -1,0 +1,72 @@
+//! The leader asks all members for their free space, their build and their ledger's digests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_api::raft::v1 as pb;
+
+use crate::divergence::Checkpoints;
+use crate::network::members::Members;
+use crate::network::{Peers, wire};
+use crate::status::Build;
+use crate::storage::disk::DataDisk;
+use crate::types::{Member, NodeId};
+
+/// How long a member may take to answer when all are asked.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Asks members about themselves.
+#[derive(Clone)]
+pub(crate) struct Survey {
+    /// This replica, which answers from its own disk and checkpoints.
+    pub(crate) node: NodeId,
+    pub(crate) members: Members,
+    pub(crate) peers: Peers,
+    pub(crate) disk: DataDisk,
+    pub(crate) checkpoints: Arc<Checkpoints>,
+}
+
+/// What a member said of itself in a round.
+pub(crate) struct MemberReport {
+    pub(crate) name: String,
+    pub(crate) voter: bool,
+    /// Its free space in bytes, if it said so.
+    pub(crate) free: Option<u64>,
+    /// Its build, if it said so.
+    pub(crate) build: Option<Build>,
+    /// The digests of its ledger, by index. Empty if it did not answer.
+    pub(crate) checkpoints: BTreeMap<u64, u128>,
+}
+
+impl Survey {
+    /// Asks all members at once, voters and learners. Each has a report, whether it answered or not.
+    pub(crate) async fn ask_all(&self) -> BTreeMap<NodeId, MemberReport> {
+        let asked = self.members.all().into_iter().map(|(node, member, voter)| async move {
+            let (free, build, checkpoints) = if node == self.node {
+                (self.disk.free(), Some(Build::this()), self.checkpoints.all())
+            } else {
+                let answer = self.ask(node, &member, TIMEOUT).await.unwrap_or_default();
+                let free = answer.space.and_then(|space| space.free_bytes);
+                (free, wire::build_of(answer.build), wire::checkpoints_of(&answer.checkpoints))
+            };
+            (node, MemberReport { name: member.name, voter, free, build, checkpoints })
+        });
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// Asks another member; `None` if it does not answer in time.
+    pub(crate) async fn ask(&self, node: NodeId, member: &Member, timeout: Duration) -> Option<pb::SpaceResponse> {
+        let mut client = self.peers.messages(&member.address).ok()?;
+        let request = pb::SpaceRequest { route: Some(self.peers.route(node)) };
+        let answer = async {
+            match client.space(request).await {
+                // The connection may be one that a restart of the member broke. The next call connects anew.
+                Err(_) => client.space(request).await,
+                answer => answer,
+            }
+        };
+        Some(tokio::time::timeout(timeout, answer).await.ok()?.ok()?.into_inner())
+    }
+}

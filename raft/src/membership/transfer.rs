@@ -1,0 +1,125 @@
+//! Transfers leadership to another voter.
+//!
+//! openraft 0.9.25 has no such call. So the leader gives up its lease, falls silent, and asks its successor to stand for
+//! election. The other voters have promised this leader not to vote for another within the minimum election timeout
+//! after its last heartbeat (`Engine::handle_vote_req`). Of three voters, the leader and its successor are a quorum, and
+//! the successor is elected at once. A larger group waits until the promises have run out.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_api::raft::v1 as pb;
+use openraft::RaftState;
+
+use super::change::{late, refused};
+use super::survey::Survey;
+use crate::election::Leadership;
+use crate::error::MemberError;
+use crate::network::members::{Members, matched};
+use crate::network::{Peers, wire};
+use crate::request::GroupCommit;
+use crate::types::{Member, NodeId, Raft};
+
+/// By this much a wait is longer than the promise that it has to outlast.
+const MARGIN: Duration = Duration::from_millis(10);
+
+/// Transfers leadership from this replica to another voter.
+pub(crate) struct LeadershipTransfer {
+    pub(crate) node: NodeId,
+    pub(crate) raft: Raft,
+    pub(crate) members: Members,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) group_commit: Arc<GroupCommit>,
+    pub(crate) peers: Peers,
+    pub(crate) survey: Survey,
+    /// The minimum election timeout.
+    pub(crate) election_min: Duration,
+}
+
+impl LeadershipTransfer {
+    /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced. If the successor
+    /// fails after this replica has resigned, the group elects a leader as it does after a crash.
+    pub(crate) async fn run(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
+        self.outlast_own_promise(deadline).await?;
+        let (node, member) = self.successor(to, deadline).await?;
+        if node == self.node {
+            return Ok(());
+        }
+        let vote = self.raft.server_metrics().borrow().vote;
+        let both = BTreeSet::from([self.node, node]);
+        let are_quorum =
+            self.members.voter_sets().iter().all(|voters| voters.intersection(&both).count() > voters.len() / 2);
+        let Some(transferring) = self.leadership.begin_transfer() else {
+            return refused("leadership is being transferred already");
+        };
+        // No new proposals are taken, and those in flight come to their end.
+        self.group_commit.drain(deadline).await;
+        let mut metrics = self.raft.metrics();
+        let caught_up = metrics.wait_for(|metrics| {
+            metrics.current_leader != Some(metrics.id) || matched(metrics, node) == metrics.last_log_index
+        });
+        // Nothing is served meanwhile, so a successor that has failed must not keep the group waiting.
+        let give_up = deadline.min(Instant::now() + self.election_min * 4);
+        if !matches!(tokio::time::timeout_at(give_up.into(), caught_up).await, Ok(Ok(_))) {
+            return late(format!("{} is not up to date", member.name));
+        }
+        if self.leadership.term() != Some(vote.leader_id.term) {
+            return late("this replica no longer leads");
+        }
+        tracing::info!(to = member.name, "transferring leadership");
+        transferring.resign(vote.leader_id.term);
+        let elected = async {
+            if !are_quorum {
+                tokio::time::sleep(self.election_min + MARGIN).await;
+            }
+            let mut client = self.peers.messages(&member.address).map_err(|status| status.to_string())?;
+            let request = pb::ElectRequest { route: Some(self.peers.route(node)), resigned: Some(wire::ballot(&vote)) };
+            client.elect(request).await.map_err(|status| status.message().to_owned())?;
+            let over = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|leader| leader != metrics.id));
+            over.await.map(drop).map_err(|error| error.to_string())
+        };
+        match tokio::time::timeout_at(deadline.into(), elected).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(why)) => late::<()>(why),
+            Err(_) => late("no other replica was elected"),
+        }
+    }
+
+    /// A new leader has made the voters' promise to itself. This waits until it can vote for a successor, where its vote
+    /// would be enough. It serves meanwhile.
+    pub(crate) async fn outlast_own_promise(&self, deadline: Instant) -> Result<(), MemberError> {
+        let elected = self.raft.with_raft_state(RaftState::vote_last_modified).await.ok().flatten();
+        let Some(elected) = elected.filter(|_| matches!(self.members.voters().len(), 2 | 3)) else { return Ok(()) };
+        let over = tokio::time::sleep_until(elected + self.election_min + MARGIN);
+        tokio::time::timeout_at(deadline.into(), over).await.or_else(|_| late("the leader has only just been elected"))
+    }
+
+    /// The first of the candidates that answers. In an idle group, the log of a voter that is down is as long as any.
+    async fn successor(&self, to: Option<&str>, deadline: Instant) -> Result<(NodeId, Member), MemberError> {
+        let mut silent = Vec::new();
+        for node in self.candidates(to)? {
+            let Some(member) = self.members.get(node) else { continue };
+            let timeout = (self.election_min * 2).min(deadline.saturating_duration_since(Instant::now()) / 2);
+            if node == self.node || self.survey.ask(node, &member, timeout).await.is_some() {
+                return Ok((node, member));
+            }
+            silent.push(format!("{} does not answer", member.name));
+        }
+        refused(if silent.is_empty() { "there is no other voter".to_owned() } else { silent.join(", ") })
+    }
+
+    /// The voter of this name, or else all other voters with the most advanced one first.
+    fn candidates(&self, to: Option<&str>) -> Result<Vec<NodeId>, MemberError> {
+        if let Some(name) = to {
+            let (node, voter) = self.members.one_named(name)?;
+            return if voter { Ok(vec![node]) } else { refused(format!("{name} does not vote")) };
+        }
+        let mut others: Vec<_> = self.members.next_voters().into_iter().filter(|node| *node != self.node).collect();
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        others.sort_by_key(|node| Reverse(matched(&metrics, *node)));
+        Ok(others)
+    }
+}

@@ -1,0 +1,465 @@
+//! Sends openraft's appends, votes and snapshots to the other replicas.
+
+#![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
+
+use std::future::Future;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use futures::stream::{self, Stream, StreamExt};
+use holdfast_api::raft::v1 as pb;
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+};
+use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::{AnyError, EntryPayload, Snapshot};
+use prometheus_client::metrics::histogram::Histogram;
+use tokio::io::AsyncReadExt;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tonic::{Code, Status};
+
+use super::peers::Peers;
+use super::wire;
+use crate::log::Unsynced;
+use crate::snapshot::{Transfers, set_aside_if_broken};
+use crate::storage::applied::Applied;
+use crate::telemetry::Telemetry;
+use crate::time::deadline::millis;
+use crate::time::leader_lease::LeaderLease;
+use crate::types::{Entry, LogId, Member, NodeId, Raft, SnapshotFile, TypeConfig, Vote};
+
+/// How long openraft waits before it sends again to a peer that was unreachable.
+const BACKOFF: Duration = Duration::from_millis(100);
+/// The bytes of a snapshot in one message.
+const SNAPSHOT_PART_BYTES: usize = 256 << 10;
+/// An append with this many bytes of entries is sent beside the small ones, over a connection of its own.
+const BULK_BYTES: usize = 64 << 10;
+/// The most heartbeats beside bulk data that a peer has not answered yet.
+const HEARTBEATS_MAX: usize = 8;
+/// How long a new commit index waits for the next entries, with which it needs no append of its own.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
+
+/// Makes openraft's clients, one for each peer.
+#[derive(Clone)]
+pub(crate) struct Network {
+    pub(crate) peers: Peers,
+    /// This replica.
+    pub(crate) node: NodeId,
+    /// Is told of every append that a peer answers.
+    pub(crate) lease: Arc<LeaderLease>,
+    /// Is told of every snapshot that is sent.
+    pub(crate) transfers: Arc<Transfers>,
+    /// No peer hears of a commit index that is among these entries.
+    pub(crate) unsynced: Unsynced,
+    pub(crate) heartbeat: Duration,
+    /// How long a renewed lease lasts: the minimum election timeout.
+    pub(crate) lease_time: Duration,
+    /// How far this replica has applied the log.
+    pub(crate) applied: watch::Receiver<Applied>,
+    /// Each append says how long after this it was sent.
+    pub(crate) started: Instant,
+    /// openraft, which is asked whether it still leads. The pointer is weak because openraft owns this network.
+    pub(crate) raft: Weak<OnceLock<Raft>>,
+    pub(crate) telemetry: Arc<Telemetry>,
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = PeerNetwork;
+
+    async fn new_client(&mut self, target: NodeId, member: &Member) -> PeerNetwork {
+        let answers = Arc::new(AtomicBool::new(true));
+        let round_trip = self.telemetry.metrics.round_trip(&member.name);
+        let peer = Peer { network: self.clone(), address: member.address.clone(), target, answers, round_trip };
+        PeerNetwork { peer, on_its_way: None, accepted: None, delayed: None }
+    }
+}
+
+/// openraft's client of one peer.
+pub struct PeerNetwork {
+    peer: Peer,
+    /// The append that is on its way to the peer, if there is one.
+    on_its_way: Option<InFlightAppend>,
+    /// The vote and the last entry of the latest append, if that had entries and the peer accepted them.
+    accepted: Option<(Vote, Option<LogId>)>,
+    /// Dropping this withdraws a commit index that waits to be sent.
+    delayed: Option<oneshot::Sender<()>>,
+}
+
+/// One peer.
+#[derive(Clone)]
+struct Peer {
+    network: Network,
+    address: String,
+    target: NodeId,
+    /// Whether it answered the last append.
+    answers: Arc<AtomicBool>,
+    round_trip: Histogram,
+}
+
+/// An append that is on its way.
+///
+/// openraft 0.9.25 gives up an append after one heartbeat and sends the same entries again
+/// (`ReplicationCore::send_log_entries`). Over a slow link no answer would ever be heard that way: a leader could be
+/// elected there, and followed, but neither commit anything nor know that it is followed. So a task of its own sends
+/// each append, and when openraft repeats the append it gets the answer to the one that is on its way.
+#[derive(Debug)]
+struct InFlightAppend {
+    vote: Vote,
+    prev: Option<LogId>,
+    /// The last entry that the peer has if it accepts the append.
+    last: Option<LogId>,
+    size: Size,
+    /// The one task that sends it. Dropping this aborts the task.
+    answer: JoinSet<Result<AppendEntriesResponse<NodeId>, RpcError>>,
+}
+
+type RpcError<E = RaftError<NodeId>> = RPCError<NodeId, Member, E>;
+
+impl PeerNetwork {
+    /// Sends an append without entries after [`COMMIT_DELAY`], unless another append comes first.
+    ///
+    /// openraft 0.9.25 follows each commit with such an append, and the next entries wait for its answer
+    /// (`ReplicationCore::process_event`). That doubles the calls of a busy leader.
+    fn send_later(&mut self, request: AppendEntriesRequest<TypeConfig>) {
+        let (peer, (delayed, withdrawn)) = (self.peer.clone(), oneshot::channel());
+        self.delayed = Some(delayed);
+        tokio::spawn(async move {
+            if tokio::time::timeout(COMMIT_DELAY, withdrawn).await.is_err() {
+                // If this fails, the next heartbeat has the commit index, and openraft gets its answer.
+                drop(tokio::time::timeout(peer.network.lease_time, peer.append(request, Size::Small)).await);
+            }
+        });
+    }
+
+    /// Sends an append, or waits for the answer to the one that is on its way already. Heartbeats go on beside a bulk
+    /// append.
+    async fn append(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+        let (vote, prev) = (request.vote, request.prev_log_id);
+        // A heartbeat neither takes the answer to entries, for which openraft asks again, nor ends their way.
+        if request.entries.is_empty()
+            && self.on_its_way.as_ref().is_some_and(|it| it.vote == vote && it.last != it.prev)
+        {
+            return self.peer.append(request, Size::Small).await;
+        }
+        let wanted = request.entries.last().map_or(prev, |entry| Some(entry.log_id));
+        // openraft 0.9.25 panics at a partial success without an entry (`ReplicationHandler::update_matching`).
+        let says_enough = |append: &InFlightAppend| append.last.is_some() || wanted.is_none();
+        let repeated = self.on_its_way.take();
+        let repeated = repeated.filter(|append| (append.vote, append.prev) == (vote, prev) && says_enough(append));
+        let append = self.on_its_way.insert(repeated.unwrap_or_else(|| {
+            let (peer, size, mut answer) = (self.peer.clone(), Size::of(&request.entries), JoinSet::new());
+            answer.spawn(async move { peer.append(request, size).await });
+            InFlightAppend { vote, prev, last: wanted, size, answer }
+        }));
+        let answer = tokio::select! {
+            answer = append.answer.join_next() => answer,
+            () = self.peer.send_heartbeats(vote), if append.size == Size::Bulk => {
+                unreachable!("heartbeats do not end by themselves")
+            }
+        };
+        let last = append.last;
+        self.on_its_way = None;
+        match answer {
+            // openraft may repeat an append with more entries than the one that was on its way.
+            Some(Ok(Ok(AppendEntriesResponse::Success))) if last < wanted => {
+                Ok(AppendEntriesResponse::PartialSuccess(last))
+            }
+            Some(Ok(answer)) => answer,
+            Some(Err(panicked)) => Err(RPCError::Network(NetworkError::new(&panicked))),
+            None => unreachable!("one task was spawned, and it is joined once"),
+        }
+    }
+}
+
+/// The size of an append, which decides over which connection it is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Size {
+    Small,
+    Bulk,
+}
+
+impl Size {
+    fn of(entries: &[Entry]) -> Size {
+        let bytes = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => proposal.bytes.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        };
+        if entries.iter().map(bytes).sum::<usize>() < BULK_BYTES { Size::Small } else { Size::Bulk }
+    }
+}
+
+impl Peer {
+    fn route(&self) -> pb::Route {
+        self.network.peers.route(self.target)
+    }
+
+    fn error<E: std::error::Error>(&self, status: &Status) -> RpcError<E> {
+        let error = AnyError::error(format!("{}: {:?}: {}", self.address, status.code(), status.message()));
+        match status.code() {
+            Code::Unavailable | Code::FailedPrecondition | Code::Unimplemented => {
+                RPCError::Unreachable(Unreachable::from(error))
+            }
+            _ => RPCError::Network(NetworkError::from(error)),
+        }
+    }
+
+    fn timeout<E: std::error::Error>(&self, action: RPCTypes, timeout: Duration) -> RpcError<E> {
+        RPCError::Timeout(Timeout { action, id: self.network.node, target: self.target, timeout })
+    }
+
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        size: Size,
+    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+        if let Some(commit) = request.leader_commit {
+            let synced = self.network.unsynced.synced(commit.index).await;
+            synced.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
+        }
+        let term = request.vote.leader_id.term;
+        let sent = Instant::now();
+        if self.network.lease.is_silent(term, sent) {
+            return Err(self.error(&Status::unavailable("too few replicas follow this leader, so it makes way")));
+        }
+        let (leader_ms, progress) = (millis(sent - self.network.started), self.progress(term));
+        let request = wire::append_request(request, self.route(), leader_ms, progress);
+        let request = request.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        let peers = &self.network.peers;
+        let client = if size == Size::Bulk { peers.bulk(&self.address) } else { peers.messages(&self.address) };
+        let mut client = client.map_err(|status| self.error(&status))?;
+        let response = client.append(request).await;
+        self.log_whether_it_answers(response.as_ref().err());
+        let response = response.map_err(|status| self.error(&status))?.into_inner();
+        self.round_trip.observe(sent.elapsed().as_secs_f64());
+        self.network.lease.set_clock(self.target, response.clock);
+        let response = wire::append_response_of(response).map_err(|status| self.error(&status))?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.network.lease.answered(self.target, term, sent);
+        }
+        Ok(response)
+    }
+
+    /// openraft logs each append that fails, as an error. This logs a peer that begins to fail, or to answer again.
+    fn log_whether_it_answers(&self, failure: Option<&Status>) {
+        let answers = failure.is_none();
+        if self.answers.swap(answers, Ordering::Relaxed) == answers {
+            return;
+        }
+        if let Some(status) = failure {
+            tracing::warn!(address = self.address, why = status.message(), "a member does not answer");
+        } else {
+            tracing::info!(address = self.address, "a member answers again");
+        }
+    }
+
+    /// How far this replica is as the leader of a term. `None` if the peer has not answered yet, or if another replica may
+    /// lead: that one may have acknowledged more.
+    fn progress(&self, term: u64) -> Option<pb::Progress> {
+        let network = &self.network;
+        // This comes first, so that all else is looked up later than the peer gave that answer.
+        let answered = network.lease.clock(self.target)?;
+        // An entry of its own term says that it has applied all that earlier leaders acknowledged.
+        let applied = network.applied.borrow().log_id.filter(|id| id.leader_id.term == term)?.index;
+        let raft = network.raft.upgrade()?;
+        let metrics = raft.get()?.server_metrics();
+        let metrics = metrics.borrow();
+        let now = Instant::now();
+        let renewed = network.lease.renewed(network.node, term, metrics.membership_config.membership(), now)?;
+        (now < renewed + network.lease_time).then_some(pb::Progress { answered, applied })
+    }
+
+    /// Whether openraft is running and still leads with this vote.
+    async fn still_leads(&self, vote: Vote) -> bool {
+        let raft = self.network.raft.upgrade();
+        let Some(raft) = raft.as_ref().and_then(|raft| raft.get()) else { return false };
+        let asked = raft.with_raft_state(move |state| *state.vote_ref() == vote);
+        matches!(tokio::time::timeout(self.network.heartbeat, asked).await, Ok(Ok(true)))
+    }
+
+    /// Sends heartbeats for as long as this is polled, openraft answers, and this replica leads.
+    ///
+    /// While a peer is sent a snapshot, or installs it, openraft 0.9.25 sends it nothing else
+    /// (`ReplicationHandler::send_to_target`). Without these heartbeats the peer would stand for election.
+    async fn send_heartbeats(&self, vote: Vote) {
+        // Over a slow link an answer takes longer than a heartbeat, and it counts all the same.
+        let mut unanswered = JoinSet::new();
+        let mut ticks = tokio::time::interval(self.network.heartbeat);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            while unanswered.try_join_next().is_some() {}
+            if unanswered.len() == HEARTBEATS_MAX || !self.still_leads(vote).await {
+                continue;
+            }
+            // An append without entries or a previous one conflicts with no log and commits nothing.
+            let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+            let peer = self.clone();
+            unanswered.spawn(async move {
+                if let Err(error) = peer.append(heartbeat, Size::Small).await {
+                    tracing::debug!(target = peer.target, %error, "a heartbeat beside bulk data was not answered");
+                }
+            });
+        }
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot<TypeConfig>,
+    ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
+        // After `Unreachable`, openraft 0.9.25 waits before it sends the snapshot again. After any other error it does
+        // not wait (`ReplicationCore::main`).
+        let failed =
+            |status: &Status| StreamingError::Unreachable(Unreachable::new(&self.error::<Fatal<NodeId>>(status)));
+        let _transfer = self.network.transfers.begin(self.target, snapshot.meta.last_log_id.map_or(0, |id| id.index));
+        let (file, size) = open(&snapshot.snapshot.path)?;
+        let head = pb::SnapshotHead {
+            route: Some(self.route()),
+            ballot: Some(wire::ballot(&vote)),
+            last_log: snapshot.meta.last_log_id.as_ref().map(wire::log_id),
+            membership: wire::membership(&snapshot.meta.last_membership)
+                .map_err(|error| failed(&Status::internal(error.to_string())))?
+                .into(),
+            snapshot_id: snapshot.meta.snapshot_id.clone(),
+            size,
+        };
+        let mut client = self.network.peers.bulk(&self.address).map_err(|status| failed(&status))?;
+        let began = Instant::now();
+        let response = client.snapshot(snapshot_parts(head, file, *snapshot.snapshot.clone())).await;
+        let response = match response {
+            Ok(response) => response.into_inner(),
+            Err(status) => {
+                if status.code() == Code::DataLoss {
+                    recheck(*snapshot.snapshot).await;
+                }
+                return Err(failed(&status));
+            }
+        };
+        self.network.telemetry.metrics.snapshot_send.observe(began.elapsed().as_secs_f64());
+        Ok(SnapshotResponse::new(wire::vote_of(response.ballot).map_err(|status| failed(&status))?))
+    }
+}
+
+/// Opens the file of a snapshot, and says how many bytes it has.
+///
+/// A file that cannot be opened now may be readable later, for example if this process has too many open files. With a
+/// storage error openraft would stop for good.
+fn open(path: &Path) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
+    let opened = std::fs::File::open(path).and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
+    opened.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
+}
+
+/// Checks a snapshot again that its receiver found broken. If its file is broken here too, it is set aside, or it would
+/// be sent again and again.
+async fn recheck(file: SnapshotFile) {
+    match tokio::task::spawn_blocking(move || set_aside_if_broken(&file)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::error!(%error, "a snapshot that its receiver found broken cannot be set aside"),
+        Err(panicked) => tracing::error!(%panicked, "the check of a snapshot that its receiver found broken failed"),
+    }
+}
+
+/// The head of a snapshot, then the bytes of its file. If the file cannot be read the stream ends early, and the
+/// receiver refuses it because the head says how long it is.
+fn snapshot_parts(
+    head: pb::SnapshotHead,
+    file: std::fs::File,
+    name: SnapshotFile,
+) -> impl Stream<Item = pb::SnapshotPart> {
+    let part = |part| pb::SnapshotPart { part: Some(part) };
+    let head = part(pb::snapshot_part::Part::Head(head));
+    let file = tokio::fs::File::from_std(file);
+    let data = stream::unfold((file, name), move |(mut file, name)| async move {
+        let mut data = BytesMut::with_capacity(SNAPSHOT_PART_BYTES);
+        match file.read_buf(&mut data).await {
+            Ok(0) => None,
+            Ok(_) => Some((part(pb::snapshot_part::Part::Data(data.freeze())), (file, name))),
+            Err(error) => {
+                tracing::error!(file = %name.path.display(), %error, "a snapshot cannot be read");
+                None
+            }
+        }
+    });
+    stream::iter([head]).chain(data)
+}
+
+impl RaftNetwork<TypeConfig> for PeerNetwork {
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
+        let (vote, last) = (request.vote, request.entries.last().map(|entry| entry.log_id));
+        if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
+            // This says only what the peer has just said itself. It confirms no read, because openraft 0.9.25 makes new
+            // clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
+            self.send_later(request);
+            return Ok(AppendEntriesResponse::Success);
+        }
+        self.delayed = None;
+        // There is no timeout here, because openraft bounds the time of this call itself.
+        let response = self.append(request).await?;
+        if last.is_some() && response.is_success() {
+            self.accepted = Some((vote, last));
+        }
+        Ok(response)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<NodeId>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<NodeId>, RpcError> {
+        let peer = &self.peer;
+        let request = wire::vote_request(&request, peer.route());
+        let mut client = peer.network.peers.messages(&peer.address).map_err(|status| peer.error(&status))?;
+        let response = tokio::time::timeout(option.hard_ttl(), client.vote(request)).await;
+        let response = response.map_err(|_| peer.timeout(RPCTypes::Vote, option.hard_ttl()))?;
+        let response = response.map_err(|status| peer.error(&status))?;
+        wire::vote_response_of(&response.into_inner()).map_err(|status| peer.error(&status))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot<TypeConfig>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
+        let timeout = option.hard_ttl();
+        self.on_its_way = None;
+        let peer = &self.peer;
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            () = peer.send_heartbeats(vote) => unreachable!("heartbeats do not end by themselves"),
+            sent = tokio::time::timeout(timeout, peer.send_snapshot(vote, snapshot)) => sent.unwrap_or_else(|_| {
+                let (id, target) = (peer.network.node, peer.target);
+                Err(StreamingError::Timeout(Timeout { action: RPCTypes::InstallSnapshot, id, target, timeout }))
+            }),
+        }
+    }
+
+    fn backoff(&self) -> Backoff {
+        Backoff::new(std::iter::repeat(BACKOFF))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_cannot_be_opened_is_sent_later() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let missing = open(&directory.path().join("snapshot")).err();
+        assert!(matches!(missing, Some(StreamingError::Unreachable(_))), "{missing:?}");
+    }
+}

@@ -1,0 +1,284 @@
+//! How a group is formed, once.
+//!
+//! The first of the initial members leads the formation:
+//! 1. It asks the others for their ids.
+//! 2. It draws the group's id and writes it to its own disk, with the ids of all founders.
+//! 3. It has each of the others write the same.
+//! 4. It starts the group when all have answered.
+//!
+//! A crash at any point is harmless. A replica that has that file and neither a vote nor an entry still counts as
+//! empty, so the first member begins again, with the ids that the others have then.
+//!
+//! An empty replica that meets a formed group takes no part, because it may have voted in that group before it lost its
+//! data. It waits until `holdfast member replace` puts it in the place of its former self, or, if the group has no
+//! member of its name, until `holdfast member add` adds it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_api::raft::v1 as pb;
+use tonic::Status;
+
+use super::replica::Replica;
+use crate::error::Error;
+use crate::network::{Inviter, wire};
+use crate::status::Phase;
+use crate::storage::data_dir::ClusterRecord;
+use crate::types::{ClusterId, Member, NodeId};
+
+#[cfg(test)]
+mod tests;
+
+/// The last step of a formation. In production that is [`Started`](Step::Started). Tests stop where a crash might.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    /// All others have said who they are.
+    Identified,
+    /// The group is on the first member's disk.
+    Recorded,
+    /// So many of the others have it on their disks, too.
+    Joined(usize),
+    /// The group is started.
+    Started,
+}
+
+/// Why there is no group yet.
+#[derive(Debug)]
+pub(crate) enum Obstacle {
+    /// Something that may pass, or that an operator has to change. The formation is tried again.
+    Wait(String),
+    /// This replica is not one of those that form a group, or they have done so already. An operator has to do what this
+    /// says.
+    Outside(String),
+    /// This replica cannot go on.
+    Failed(Error),
+}
+
+impl From<Error> for Obstacle {
+    fn from(error: Error) -> Obstacle {
+        Obstacle::Failed(error)
+    }
+}
+
+/// Makes a replica take part in its group: at once if it was in one before, else when the group is formed or the
+/// replica is added to one.
+pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
+    let is_first = replica.config.initial_members.first().is_some_and(|(name, _)| *name == replica.config.name);
+    if let Some(group) = group {
+        let is_half_formed = is_first && replica.log.is_unused() && !group.founders.is_empty();
+        if !is_half_formed {
+            let _joining = replica.group.lock().await;
+            if let Err(error) = replica.begin(&group).await {
+                replica.lifecycle.fail(&error);
+            }
+            return;
+        }
+    }
+    loop {
+        let outcome = if is_first { form(&replica, Step::Started).await } else { look_for_group(&replica).await };
+        if replica.running().is_some() {
+            // The first member's own formation goes on until the group is started. If it was added to another group
+            // instead, that group has no founders here, and there is nothing left to form.
+            let was_added = replica.group.lock().await.as_ref().is_some_and(|group| group.founders.is_empty());
+            if !is_first || was_added || outcome.is_ok() {
+                return;
+            }
+        }
+        match outcome {
+            Ok(()) => {}
+            Err(Obstacle::Wait(why)) => set_phase(&replica, Phase::Forming { why }),
+            Err(Obstacle::Outside(why)) => set_phase(&replica, Phase::Outside { why }),
+            Err(Obstacle::Failed(error)) => return replica.lifecycle.fail(&error),
+        }
+        tokio::time::sleep(replica.config.timings.housekeeping).await;
+    }
+}
+
+/// Notes and logs what the replica waits for, unless it has become a member meanwhile.
+fn set_phase(replica: &Replica, phase: Phase) {
+    replica.phase.send_if_modified(|current| {
+        let changes = *current != Phase::Member && *current != phase;
+        if changes {
+            match &phase {
+                Phase::Outside { why } => tracing::error!(why, "this replica takes no part"),
+                Phase::Forming { why } => tracing::info!(why, "the group is not formed yet"),
+                Phase::Member => {}
+            }
+            *current = phase;
+        }
+        changes
+    });
+}
+
+/// The first member's part in the formation. It may be begun again at any time before the group is started.
+pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> {
+    let (own_node, name, inviter) = (replica.node(), &replica.config.name, replica.inviter());
+    let mut founders = BTreeMap::new();
+    for (other, address) in &replica.config.initial_members {
+        let member = Member { name: other.clone(), address: address.clone() };
+        let node = if other == name { own_node } else { identify_empty(replica, &inviter, &member).await? };
+        if founders.insert(node, member).is_some() {
+            return Err(Obstacle::Wait(format!("two of the initial members have the id {node:016x}")));
+        }
+    }
+    if last == Step::Identified {
+        return Ok(());
+    }
+    let mut joining = replica.group.lock().await;
+    // A formation that is begun again keeps the group's id.
+    let group = match joining.as_ref() {
+        Some(begun) => ClusterRecord { cluster: begun.cluster, founders },
+        None => ClusterRecord::new(founders),
+    };
+    group.store(&replica.config.data_dir)?;
+    *joining = Some(group.clone());
+    if last == Step::Recorded {
+        return Ok(());
+    }
+    let others = group.founders.iter().filter(|(node, _)| **node != own_node);
+    for (done, (node, member)) in others.enumerate() {
+        if last == Step::Joined(done) {
+            return Ok(());
+        }
+        let route = pb::Route { cluster: group.cluster.0, target: *node };
+        let joined = inviter.invite(route, &member.address, &group.founders).await;
+        joined.map_err(|why| waiting_for(member, &why))?;
+    }
+    if last < Step::Started {
+        return Ok(());
+    }
+    replica.begin(&group).await?;
+    let running = replica.running().expect("the replica has just begun to take part");
+    match running.raft.initialize(group.founders).await {
+        Ok(()) => tracing::info!(cluster = %group.cluster, "the group is formed"),
+        // A former attempt has started it.
+        Err(error) if error.api_error().is_some() => tracing::info!(%error, "the group was formed before"),
+        Err(error) => return Err(Obstacle::Failed(Error::Raft(error.to_string()))),
+    }
+    Ok(())
+}
+
+/// What an operator has to do so that this replica takes part in a group that is formed. That depends on whether the
+/// replica that answered knows a member of this replica's name.
+fn formed(replica: &Replica, answer: &pb::IdentifyResponse) -> Obstacle {
+    let (cluster, name) = (ClusterId(answer.cluster), &replica.config.name);
+    let membership = wire::membership_of(&answer.membership).unwrap_or_default();
+    let mut members = membership.membership().nodes();
+    Obstacle::Outside(if members.any(|(_, member)| member.name == *name) {
+        format!(
+            "group {cluster} is formed, and this replica has no data of it; it takes no part until \
+             `holdfast member replace {name}` puts it in the place of its former self"
+        )
+    } else {
+        format!("group {cluster} has no member {name}; this replica takes no part until {}", to_add(replica))
+    })
+}
+
+fn to_add(replica: &Replica) -> String {
+    format!("`holdfast member add {} --address {}` adds it", replica.config.name, replica.config.address)
+}
+
+fn waiting_for(member: &Member, why: &str) -> Obstacle {
+    Obstacle::Wait(format!("waiting for {} at {}: {why}", member.name, member.address))
+}
+
+/// The id of the replica at a founder's address, which has to be empty.
+async fn identify_empty(replica: &Replica, inviter: &Inviter, member: &Member) -> Result<NodeId, Obstacle> {
+    let answer = inviter.identify(&member.address).await.map_err(|why| waiting_for(member, &why))?;
+    if answer.name != member.name {
+        return Err(waiting_for(member, &format!("the replica there is named {}", answer.name)));
+    }
+    if !answer.empty {
+        return Err(formed(replica, &answer));
+    }
+    // A new ledger is at the first rules. Every build that says which rules it knows has them.
+    if wire::build_of(answer.build).is_none() {
+        return Err(waiting_for(member, "the replica there does not say which rules it knows"));
+    }
+    Ok(answer.node)
+}
+
+/// The other members' part in the formation. They wait to be invited, and meanwhile ask whether the group is formed
+/// already.
+async fn look_for_group(replica: &Replica) -> Result<(), Obstacle> {
+    let (members, inviter) = (&replica.config.initial_members, replica.inviter());
+    for (_, address) in members.iter().filter(|(name, _)| *name != replica.config.name) {
+        if let Ok(answer) = inviter.identify(address).await
+            && !answer.empty
+        {
+            return Err(formed(replica, &answer));
+        }
+    }
+    Err(match members.first() {
+        Some((first, address)) if members.iter().any(|(name, _)| *name == replica.config.name) => {
+            Obstacle::Wait(format!("waiting for {first} at {address} to form the group"))
+        }
+        _ => Obstacle::Outside(format!(
+            "this replica is not one of the initial members: it takes no part until {}",
+            to_add(replica)
+        )),
+    })
+}
+
+/// Accepts an invitation if this replica is empty.
+pub(crate) async fn join(replica: &Replica, request: &pb::JoinRequest) -> Result<(), Status> {
+    let route = request.route.ok_or_else(|| Status::invalid_argument("route is missing"))?;
+    if route.target != replica.node() {
+        let (meant, mine) = (route.target, replica.node());
+        return Err(Status::failed_precondition(format!("meant for replica {meant:016x}; this is {mine:016x}")));
+    }
+    if route.cluster == 0 {
+        return Err(Status::invalid_argument("a group's id is not 0"));
+    }
+    check_founders(&replica.config.initial_members, &request.members)?;
+    let cluster = ClusterId(route.cluster);
+    let mut joining = replica.group.lock().await;
+    if !replica.log.is_unused() {
+        return match joining.as_ref() {
+            Some(group) if group.cluster == cluster => Ok(()),
+            group => {
+                let mine = group.map_or_else(String::new, |group| group.cluster.to_string());
+                Err(Status::failed_precondition(format!("this replica belongs to group {mine}")))
+            }
+        };
+    }
+    let member =
+        |member: &pb::Member| (member.node, Member { name: member.name.clone(), address: member.address.clone() });
+    let group = ClusterRecord { cluster, founders: request.members.iter().map(member).collect() };
+    let stored = group.store(&replica.config.data_dir);
+    let begun = match stored {
+        Ok(()) => replica.begin(&group).await,
+        failed => failed,
+    };
+    begun.map_err(|error| {
+        replica.lifecycle.fail(&error);
+        Status::internal(error.to_string())
+    })?;
+    *joining = Some(group);
+    Ok(())
+}
+
+/// Refuses to found a group whose members differ from this replica's initial members.
+fn check_founders(mine: &[(String, String)], theirs: &[pb::Member]) -> Result<(), Status> {
+    let mine: BTreeSet<_> = mine.iter().map(|(name, address)| (name.as_str(), address.as_str())).collect();
+    let theirs: BTreeSet<_> = theirs.iter().map(|member| (member.name.as_str(), member.address.as_str())).collect();
+    if theirs.is_empty() || theirs == mine {
+        return Ok(());
+    }
+    let text = |members: &BTreeSet<(&str, &str)>| {
+        members.iter().map(|(name, address)| format!("{name}={address}")).collect::<Vec<_>>().join(",")
+    };
+    let (mine, theirs) = (text(&mine), text(&theirs));
+    Err(Status::failed_precondition(format!(
+        "its initial members are {mine}, not {theirs}: all replicas need the same initial members"
+    )))
+}
+
+/// Refuses a caller with another token. This takes equally long whichever byte differs, so that the time says nothing
+/// about the token.
+pub(crate) fn check_token(replica: &Replica, token: &str) -> Result<(), Status> {
+    let mine = replica.config.cluster_token.as_bytes();
+    let differ =
+        mine.len() != token.len() || mine.iter().zip(token.as_bytes()).fold(0, |differ, (a, b)| differ | (a ^ b)) != 0;
+    if differ { Err(Status::permission_denied("another cluster token")) } else { Ok(()) }
+}

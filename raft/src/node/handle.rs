@@ -1,0 +1,414 @@
+//! The handle to a replica.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use holdfast_api::raft::v1::CompareResponse;
+use holdfast_api::raft::v1::peer_server::PeerServer;
+use holdfast_statemachine::{Change, Command, Ledger, Rejection, Revision, Store};
+use openraft::ServerState;
+use tokio::sync::watch;
+
+use crate::config::{MESSAGE_BYTES, NodeConfig};
+use crate::error::{Error, MemberError, ProposeError, ReadError};
+use crate::log::Segment;
+use crate::membership::{MemberChange, ask_group};
+use crate::node::formation;
+use crate::node::peer_service::PeerService;
+use crate::node::replica::Replica;
+use crate::node::running::Running;
+use crate::request::Proposed;
+use crate::state_machine::store_writer;
+use crate::status::{MemberId, MemberStatus, Phase, Role, Status};
+use crate::telemetry::{Metrics, Traces};
+use crate::time::deadline::pause_before_retry;
+use crate::time::leader_clock::wall_clock;
+use crate::types::{ClusterId, NodeId};
+
+/// How long a replica that stops waits for the append that it is working on. Only a hung disk takes longer.
+const APPEND_MAX: Duration = Duration::from_secs(1);
+
+/// A replica: it proposes, reads, and changes the members. All clones are one replica.
+#[derive(Clone)]
+pub struct Node {
+    replica: Arc<Replica>,
+    revision: watch::Receiver<Revision>,
+}
+
+impl Node {
+    /// Opens the replica's files and starts it.
+    ///
+    /// Serve [`peer_service`](Node::peer_service) at `config.address` next, because the replicas need it to form the
+    /// group. Then wait for [`ready`](Node::ready).
+    ///
+    /// The future is boxed, because the caller's crate would otherwise compile all of openraft again.
+    pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
+        Box::pin(Node::open(config))
+    }
+
+    async fn open(config: NodeConfig) -> Result<Node, Error> {
+        let opened = tokio::task::spawn_blocking(move || Replica::open(config)).await;
+        let (replica, group) = opened.map_err(|error| Error::Store(error.to_string()))??;
+        let replica = Arc::new(replica);
+        let (sender, revision) = watch::channel(replica.applied.borrow().revision);
+        let mut applied = replica.applied.clone();
+        replica.tasks.spawn(async move {
+            while applied.changed().await.is_ok() {
+                let now = applied.borrow_and_update().revision;
+                sender.send_if_modified(|revision| std::mem::replace(revision, now) != now);
+            }
+        });
+        replica.tasks.spawn(store_writer::run(
+            replica.store.clone(),
+            replica.applied.clone(),
+            replica.lifecycle.clone(),
+        ));
+        replica.tasks.spawn(formation::run(replica.clone(), group));
+        Ok(Node { replica, revision })
+    }
+
+    /// The service that the other replicas call. It has to be served at the address configured.
+    pub fn peer_service(&self) -> PeerServer<PeerService> {
+        PeerServer::new(PeerService::new(&self.replica))
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES)
+    }
+
+    /// Waits until this replica is a member of its group and has caught up.
+    pub async fn ready(&self, deadline: Instant) -> Result<(), ReadError> {
+        let mut phase = self.replica.phase.subscribe();
+        let member = phase.wait_for(|phase| *phase == Phase::Member);
+        if !matches!(tokio::time::timeout_at(deadline.into(), member).await, Ok(Ok(_))) {
+            return Err(ReadError::NotReady { why: self.replica.not_ready() });
+        }
+        self.read_index(deadline).await
+    }
+
+    /// Has the leader, whichever replica it is, put these commands into one entry of the log, and waits until that
+    /// entry is applied there. The commands of one call are never split over several entries.
+    pub async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
+        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready() };
+        let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
+        let pending = self.metrics().proposing();
+        pending.end(proposer.propose(commands, deadline).await)
+    }
+
+    /// As [`propose`](Node::propose), but only if this replica leads.
+    pub async fn propose_here(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
+        let not_ready = || ProposeError::NotReady { why: self.replica.not_ready() };
+        let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
+        let pending = self.metrics().proposing();
+        pending.end(proposer.propose_here(commands, deadline).await)
+    }
+
+    /// Waits until the ledger here has all that was committed before the call, so that a read that follows is
+    /// linearizable.
+    pub async fn read_index(&self, deadline: Instant) -> Result<(), ReadError> {
+        let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
+        let read = self.replica.running().ok_or_else(not_ready)?.reads.wait(deadline).await;
+        if read.is_err() {
+            self.metrics().read_indexes_failed.inc();
+        }
+        read
+    }
+
+    /// How old a read without [`read_index`](Node::read_index) may be. That is how long ago this replica was last known
+    /// to have all that was committed. `None` if it never was since its start.
+    pub fn staleness(&self) -> Option<Duration> {
+        let running = self.replica.running()?;
+        let elected = {
+            let metrics = running.raft.metrics();
+            let metrics = metrics.borrow();
+            (metrics.state == ServerState::Leader).then_some(metrics.current_term)
+        };
+        let applied = *self.replica.applied.borrow();
+        // Until it has applied an entry of its own term, a leader may lack what its predecessor acknowledged.
+        let caught_up = elected.filter(|term| applied.log_id.is_some_and(|id| id.leader_id.term == *term));
+        if let Some(renewed) = caught_up.and_then(|term| running.leadership.lease_renewed(term)) {
+            return Some(renewed.elapsed());
+        }
+        self.replica.contact.staleness(applied.index(), Instant::now())
+    }
+
+    /// Reads the ledger as it is here. No entry is applied while `read` runs, so keep it short.
+    pub fn read<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
+        self.replica.store.read(read)
+    }
+
+    /// What a command would change if it were applied here now. No entry is applied meanwhile.
+    pub fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
+        self.replica.store.preview(command)
+    }
+
+    /// The ledger's store, with its history, its digest and its check.
+    pub fn store(&self) -> &Arc<Store> {
+        &self.replica.store
+    }
+
+    /// The ledger's revision here, whenever it changes.
+    pub fn subscribe(&self) -> watch::Receiver<Revision> {
+        self.revision.clone()
+    }
+
+    /// The last log index applied here.
+    pub fn applied_index(&self) -> Option<u64> {
+        self.replica.applied.borrow().index()
+    }
+
+    /// The term in which this replica leads, whenever it changes; `None` while it does not lead. A replica leads once
+    /// its ledger has all that was committed in earlier terms, and for as long as a quorum follows it.
+    pub fn leadership(&self) -> watch::Receiver<Option<u64>> {
+        self.replica.leads.subscribe()
+    }
+
+    /// The term in which this replica leads at this moment, so that no other replica can have been elected since.
+    /// Unlike [`leadership`](Node::leadership), this is never late.
+    pub fn leads_now(&self) -> Option<u64> {
+        self.replica.running()?.leadership.term()
+    }
+
+    /// Whether this replica leads, or has heard from a leader within the maximum election timeout. Its status goes on
+    /// naming a silent leader until another is elected.
+    pub fn has_leader(&self) -> bool {
+        let patience = self.replica.config.timings.election_max;
+        self.leads_now().is_some() || self.replica.contact.last_followed().is_some_and(|at| at.elapsed() < patience)
+    }
+
+    /// Whether this replica belongs to a group yet, whenever that changes.
+    pub fn phase(&self) -> watch::Receiver<Phase> {
+        self.replica.phase.subscribe()
+    }
+
+    /// The group's id; `None` before formation.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.replica.peers.cluster()
+    }
+
+    /// What this replica has counted and timed since its start.
+    pub fn metrics(&self) -> &Metrics {
+        &self.replica.telemetry.metrics
+    }
+
+    /// The traces of the requests for which this replica lately proposed the entry at this index, if there are any.
+    pub fn traces(&self, index: u64) -> Option<Traces> {
+        self.replica.telemetry.traced.get(index).map(|(traces, _)| traces)
+    }
+
+    /// This replica's id.
+    pub fn id(&self) -> NodeId {
+        self.replica.node()
+    }
+
+    /// The status of this replica and of its group, as this replica sees both.
+    pub async fn status(&self) -> Status {
+        let replica = &self.replica;
+        let applied = *replica.applied.borrow();
+        let rules_hold = replica.store.read(|ledger| ledger.tables().settings().rules_hold);
+        let mut status = Status {
+            cluster: replica.peers.cluster(),
+            node: replica.node(),
+            name: replica.config.name.clone(),
+            address: replica.config.address.clone(),
+            phase: replica.phase.borrow().clone(),
+            role: Role::None,
+            term: 0,
+            leader: None,
+            last_log: None,
+            committed: None,
+            applied: applied.index(),
+            snapshot: replica.snapshots.newest().and_then(|(meta, _)| meta.last_log_id).map(|id| id.index),
+            purged: replica.log.purged().map(|id| id.index),
+            revision: applied.revision,
+            rules: replica.builds.rules_status(applied.rules, rules_hold),
+            log_bytes: replica.log.disk_bytes(),
+            clock_skew_ms: applied.stamped.map(|(ledger, since)| {
+                let ledger = i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
+                i64::try_from(i128::from(wall_clock()) - ledger).unwrap_or(i64::MAX)
+            }),
+            free_bytes: replica.disk.free().unwrap_or(0),
+            disks_full: self.leads_now().is_some() && replica.watermark.refuses(),
+            ledger_broken: self.metrics().ledger_broken.get() > 0,
+            rows_disputed: self.metrics().rows_disputed.get() > 0,
+            staleness: self.staleness(),
+            members: Vec::new(),
+        };
+        if let Some(running) = replica.running() {
+            status.committed =
+                running.raft.with_raft_state(|state| state.committed.map(|id| id.index)).await.ok().flatten();
+            self.add_group(running, &mut status);
+        }
+        status
+    }
+
+    fn add_group(&self, running: &Running, status: &mut Status) {
+        let term = running.raft.metrics().borrow().current_term;
+        let has_lease = running.leadership.lease_end(term).is_some_and(|end| Instant::now() < end);
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow();
+        status.role = match metrics.state {
+            _ if metrics.running_state.is_err() => Role::Stopped,
+            ServerState::Learner => Role::Learner,
+            ServerState::Follower => Role::Follower,
+            ServerState::Candidate => Role::Candidate,
+            // Without the lease, another replica may have been elected.
+            ServerState::Leader if !has_lease => Role::Candidate,
+            ServerState::Leader => Role::Leader,
+            ServerState::Shutdown => Role::Stopped,
+        };
+        status.term = metrics.current_term;
+        status.last_log = metrics.last_log_index;
+        let membership = metrics.membership_config.membership();
+        for (node, member) in membership.nodes() {
+            let id = MemberId { node: *node, name: member.name.clone(), address: member.address.clone() };
+            let leader = metrics.current_leader == Some(*node) && (*node != metrics.id || has_lease);
+            if leader {
+                status.leader = Some(id.clone());
+            }
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(node).copied().flatten());
+            status.members.push(MemberStatus {
+                id,
+                voter: membership.voter_ids().any(|voter| voter == *node),
+                leader,
+                matched: matched.map(|id| id.index),
+                free_bytes: self.replica.watermark.free_of(*node),
+                build: self.replica.builds.get(*node),
+                diverged: running.comparison.has_diverged(*node),
+            });
+        }
+        status.members.sort_by(|a, b| (&a.id.name, a.id.node).cmp(&(&b.id.name, b.id.node)));
+    }
+
+    /// The members by name, as this replica sees them.
+    pub async fn members(&self) -> Vec<MemberStatus> {
+        self.status().await.members
+    }
+
+    /// Puts an empty replica in the place of the member of this name, whose data is lost. The empty one is at
+    /// `address`, or where the lost one was if that is `None`.
+    pub async fn replace(&self, name: &str, address: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
+        self.change(MemberChange::Replace(name.to_owned(), address.map(str::to_owned)), deadline).await
+    }
+
+    /// Adds the empty replica of this name at this address as a learner.
+    pub async fn add_learner(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
+        self.change(MemberChange::AddLearner(name.to_owned(), address.to_owned()), deadline).await
+    }
+
+    /// Makes the learner of this name a voter.
+    pub async fn promote(&self, name: &str, deadline: Instant) -> Result<(), MemberError> {
+        self.change(MemberChange::Promote(name.to_owned()), deadline).await
+    }
+
+    /// Changes the address of the member of this name, which listens there already.
+    pub async fn update(&self, name: &str, address: &str, deadline: Instant) -> Result<(), MemberError> {
+        self.change(MemberChange::Update(name.to_owned(), address.to_owned()), deadline).await
+    }
+
+    /// Removes the member of this name from the group. If it leads, it transfers its leadership first.
+    pub async fn remove(&self, name: &str, deadline: Instant) -> Result<(), MemberError> {
+        self.change(MemberChange::Remove(name.to_owned()), deadline).await
+    }
+
+    /// Transfers leadership to the voter of this name, or to the one whose log is the most advanced.
+    pub async fn transfer_leadership(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
+        self.change(MemberChange::Transfer(to.map(str::to_owned)), deadline).await
+    }
+
+    /// Has the leader change the members or the leader, whichever replica this is.
+    pub async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {
+        if let Some(running) = self.replica.running() {
+            return running.member_changes.change(&change, deadline).await;
+        }
+        let config = &self.replica.config;
+        let others = config.initial_members.iter().filter(|(name, _)| *name != config.name);
+        let others: Vec<_> = others.map(|(_, address)| address.clone()).collect();
+        ask_group(&self.replica.inviter(), &others, &change, deadline).await
+    }
+
+    /// Whether the disk has room for another snapshot. One that fills the disk would end the replica at its next write.
+    pub fn has_room_for_snapshot(&self) -> bool {
+        self.replica.snapshots.has_room(&self.replica.disk, self.replica.config.disk_watermark)
+    }
+
+    /// Asks for a snapshot now, whether one is due or not. It is written after this returns.
+    pub async fn take_snapshot(&self) -> Result<(), ReadError> {
+        let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
+        let running = self.replica.running().ok_or_else(not_ready)?;
+        running.raft.trigger().snapshot().await.map_err(|_| ReadError::Stopping)
+    }
+
+    /// The file of the newest snapshot. It stays until two newer ones are there.
+    pub fn snapshot_file(&self) -> Option<PathBuf> {
+        self.replica.snapshots.newest().map(|(_, file)| file.path)
+    }
+
+    /// Some entries from this index on that are applied here. `None` if that entry is purged, or not applied yet.
+    pub async fn log_segment(&self, first: u64) -> Result<Option<Segment>, Error> {
+        let Some(applied) = self.applied_index() else { return Ok(None) };
+        let log = self.replica.log.clone();
+        let read = tokio::task::spawn_blocking(move || Segment::read(&log, first, applied)).await;
+        read.map_err(|error| Error::Store(error.to_string()))?
+    }
+
+    /// Has the leader compare the rows of all members at one new entry. One that differs from the majority stops.
+    pub async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
+        let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
+        let running = self.replica.running().ok_or_else(not_ready)?;
+        // This waits for a leader.
+        running.reads.wait(deadline).await?;
+        running.comparison.ask_leader(deadline).await.map_err(|why| ReadError::NotReady { why })
+    }
+
+    /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers leadership first if it
+    /// leads.
+    pub async fn shutdown(&self, deadline: Instant) {
+        if let Some(running) = self.replica.running() {
+            if running.leadership.term().is_some() {
+                // If this fails, so does the transfer below, which says why.
+                drop(running.member_changes.changer.transfer.outlast_own_promise(deadline).await);
+            }
+            // The successor of a transfer that has begun needs this replica's vote.
+            let heartbeat = self.replica.config.timings.heartbeat;
+            while running.leadership.is_transferring() && pause_before_retry(heartbeat, deadline).await {}
+        }
+        self.replica.lifecycle.stop();
+        if let Some(running) = self.replica.running()
+            && running.leadership.term().is_some()
+        {
+            running.group_commit.drain(deadline).await;
+            if running.members.voters().len() > 1
+                && let Err(error) = running.member_changes.change_here(&MemberChange::Transfer(None), deadline).await
+            {
+                tracing::warn!(%error, "stopping without transferring leadership");
+            }
+        }
+        self.stop().await;
+    }
+
+    /// Stops the replica at once. The others see no difference to a crash.
+    pub async fn stop(&self) {
+        self.replica.lifecycle.stop();
+        // openraft stops last. Whoever asked it something later would make it log errors.
+        self.replica.lifecycle.close();
+        let appending = tokio::time::timeout(APPEND_MAX, self.replica.appending.lock()).await;
+        self.replica.tasks.end().await;
+        if let Some(running) = self.replica.running()
+            && let Err(error) = running.raft.shutdown().await
+        {
+            tracing::warn!(%error, "raft did not stop cleanly");
+        }
+        drop(appending);
+        let store = self.replica.store.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.flush()).await {
+            tracing::warn!(%error, "the ledger's store was not flushed");
+        }
+    }
+
+    /// Resolves when this replica cannot go on, for example because a file could not be written or an entry could not
+    /// be read. The process has to end then.
+    pub async fn fatal(&self) -> Error {
+        Error::Raft(self.replica.lifecycle.failure().await)
+    }
+}

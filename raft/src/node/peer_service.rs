@@ -1,0 +1,385 @@
+//! Answers the other replicas.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use holdfast_api::raft::v1 as pb;
+use holdfast_statemachine::Command;
+use holdfast_statemachine::codec::{self, Kind};
+use holdfast_statemachine::snapshot::SYNC_BYTES;
+use openraft::Snapshot;
+use openraft::raft::AppendEntriesResponse;
+use tokio::io::AsyncWriteExt;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::formation;
+use super::replica::Replica;
+use super::running::Running;
+use crate::election::{JUST_STARTED, LeaderTime};
+use crate::error::{Error, ProposeError, ReadError};
+use crate::membership::{Made, MemberChange};
+use crate::network::{refusal, wire};
+use crate::request::Proposed;
+use crate::snapshot::verify;
+use crate::types::{SnapshotFile, SnapshotMeta};
+
+/// Answers the other replicas.
+#[derive(Clone)]
+pub struct PeerService {
+    /// This pointer is weak, because a connection that a peer keeps open must not keep a stopped replica's files open.
+    replica: Weak<Replica>,
+}
+
+/// The most time that a forwarded request may take, whatever it asks for.
+const TIMEOUT_MAX: Duration = Duration::from_mins(5);
+
+fn running(replica: &Replica) -> &Running {
+    replica.running().expect("`check` returns only replicas that belong to a group")
+}
+
+fn deadline(timeout_ms: u64) -> Instant {
+    Instant::now() + Duration::from_millis(timeout_ms).min(TIMEOUT_MAX)
+}
+
+impl PeerService {
+    pub(crate) fn new(replica: &Arc<Replica>) -> PeerService {
+        PeerService { replica: Arc::downgrade(replica) }
+    }
+
+    fn replica(&self) -> Result<Arc<Replica>, Status> {
+        let replica = self.replica.upgrade().filter(|replica| !replica.lifecycle.is_closed());
+        replica.ok_or_else(|| Status::failed_precondition("this replica has stopped"))
+    }
+
+    /// Refuses a message that is meant for another group or another replica.
+    fn check(&self, route: Option<pb::Route>) -> Result<Arc<Replica>, Status> {
+        let replica = self.replica()?;
+        let route = route.ok_or_else(|| Status::invalid_argument("route is missing"))?;
+        if replica.running().is_none() {
+            return Err(Status::failed_precondition(replica.not_ready()));
+        }
+        let cluster = replica.peers.cluster().map_or(0, |cluster| cluster.0);
+        if route.cluster != cluster {
+            let (meant, mine) = (route.cluster, cluster);
+            return Err(Status::failed_precondition(format!("meant for group {meant:016x}; this is {mine:016x}")));
+        }
+        let node = replica.node();
+        if route.target != node {
+            let meant = route.target;
+            return Err(Status::failed_precondition(format!("meant for replica {meant:016x}; this is {node:016x}")));
+        }
+        Ok(replica)
+    }
+
+    /// Writes a snapshot to a file and checks it. A snapshot of a newer build is a failure of this replica, which
+    /// cannot follow its group any more.
+    async fn receive(
+        replica: &Replica,
+        head: &pb::SnapshotHead,
+        parts: &mut Streaming<pb::SnapshotPart>,
+        file: &SnapshotFile,
+    ) -> Result<SnapshotMeta, Status> {
+        let failed = |error: std::io::Error| Status::internal(format!("{}: {error}", file.path.display()));
+        // The file, and the store that is made of it. Without room for both, the disk would be full for the log, too.
+        let (wanted, free) = (head.size.saturating_mul(2), replica.disk.free());
+        if free.is_some_and(|free| free < wanted) {
+            return Err(Status::resource_exhausted(format!("{wanted} bytes needed for a snapshot, {free:?} free")));
+        }
+        let mut out = tokio::fs::File::create(&file.path).await.map_err(failed)?;
+        let (mut received, mut unsynced) = (0, 0);
+        while let Some(part) = parts.message().await? {
+            let Some(pb::snapshot_part::Part::Data(data)) = part.part else {
+                return Err(Status::invalid_argument("a second head"));
+            };
+            received += data.len() as u64;
+            if received > head.size {
+                break;
+            }
+            out.write_all(&data).await.map_err(failed)?;
+            unsynced += data.len();
+            if unsynced >= SYNC_BYTES {
+                out.sync_data().await.map_err(failed)?;
+                unsynced = 0;
+            }
+        }
+        if received != head.size {
+            return Err(Status::data_loss(format!("{received} bytes of {}", head.size)));
+        }
+        out.sync_all().await.map_err(failed)?;
+        let path = file.path.clone();
+        let checked = tokio::task::spawn_blocking(move || verify(&path, "the leader's snapshot")).await;
+        let meta = checked.map_err(|error| Status::internal(error.to_string()))?;
+        let meta = meta.map_err(|error| {
+            if error.is_newer() {
+                replica.lifecycle.fail(&error);
+            }
+            Status::data_loss(error.to_string())
+        })?;
+        let (last_log, membership) =
+            (head.last_log.as_ref().map(wire::log_id_of), wire::membership_of(&head.membership)?);
+        if (meta.last_log_id, &meta.last_membership) != (last_log, &membership) {
+            return Err(Status::data_loss("the snapshot ends with another entry or membership than its head says"));
+        }
+        Ok(meta)
+    }
+}
+
+#[tonic::async_trait]
+impl pb::peer_server::Peer for PeerService {
+    async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let running = running(&replica);
+        if running.pre_vote.has_just_started() {
+            return Err(Status::unavailable(JUST_STARTED));
+        }
+        let response = running.pre_vote.vote(wire::vote_request_of(&request)?).await;
+        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+        if response.vote_granted {
+            running.leadership.give_up_lease(response.vote.leader_id.term);
+        }
+        Ok(Response::new(wire::vote_response(&response)))
+    }
+
+    async fn would_vote(
+        &self,
+        request: Request<pb::WouldVoteRequest>,
+    ) -> Result<Response<pb::WouldVoteResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let last_log = request.last_log.as_ref().map(wire::log_id_of);
+        let why_not = running(&replica).pre_vote.refusal(last_log).unwrap_or_default();
+        Ok(Response::new(pb::WouldVoteResponse { why_not: why_not.to_owned() }))
+    }
+
+    async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendResponse>, Status> {
+        let (request, received) = (request.into_inner(), Instant::now());
+        let replica = self.check(request.route)?;
+        let running = running(&replica);
+        if let Some(newer) = wire::newer_entry(&request) {
+            replica.lifecycle.fail(&newer);
+            return Err(Status::failed_precondition(newer.to_string()));
+        }
+        let (millis, progress) = (request.leader_ms, request.progress);
+        let request = wire::append_request_of(request)?;
+        let leader_time = LeaderTime { term: request.vote.leader_id.term, millis, received };
+        // If the disk is slow, the leader gives up an append and sends it again while openraft is still working on the
+        // first. So a task of its own brings the first one to its end, and the next one waits for that.
+        let appending = replica.appending.clone().lock_owned().await;
+        // It may have stopped meanwhile.
+        self.replica()?;
+        let (raft, contact) = (running.raft.clone(), replica.contact.clone());
+        let answered = tokio::spawn(async move {
+            let _appending = appending;
+            let response = raft.append_entries(request).await;
+            if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_))) {
+                contact.set_leader_time(leader_time);
+                contact.follow(Instant::now());
+            }
+            response
+        });
+        let response = answered.await.map_err(|error| Status::internal(error.to_string()))?;
+        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+        if let Some(progress) = progress.filter(|_| !matches!(response, AppendEntriesResponse::HigherVote(_))) {
+            let applied = replica.applied.borrow().index();
+            replica.contact.set_leader_applied(progress.applied, progress.answered, applied);
+        }
+        Ok(Response::new(wire::append_response(&response, replica.contact.clock(Instant::now()))))
+    }
+
+    async fn snapshot(
+        &self,
+        request: Request<Streaming<pb::SnapshotPart>>,
+    ) -> Result<Response<pb::SnapshotResponse>, Status> {
+        let mut parts = request.into_inner();
+        let first = parts.message().await?.and_then(|part| part.part);
+        let Some(pb::snapshot_part::Part::Head(head)) = first else {
+            return Err(Status::invalid_argument("a snapshot has to begin with its head"));
+        };
+        let replica = self.check(head.route)?;
+        let running = running(&replica);
+        let vote = wire::vote_of(head.ballot)?;
+        let file = replica.snapshots.new_part();
+        let part = PartFile(file.path.clone());
+        let received = Self::receive(&replica, &head, &mut parts, &file).await;
+        let meta = received.inspect_err(|status| tracing::warn!(%status, "refusing a snapshot"))?;
+        // The snapshot gets its final name before openraft is given it, because openraft purges the log before it has
+        // installed the snapshot (see `StateMachine::install_snapshot`). Keeping it is right even if its leader is
+        // deposed: it holds committed entries only.
+        let applied = replica.applied.borrow().index();
+        let (snapshots, kept_meta) = (replica.snapshots.clone(), meta.clone());
+        let kept = tokio::task::spawn_blocking(move || snapshots.keep(&file, &kept_meta, applied)).await;
+        let kept = kept.map_err(|panicked| Error::Store(panicked.to_string())).flatten();
+        let file = kept.map_err(|error| Status::internal(error.to_string()))?;
+        // There is nothing left to remove under the former name.
+        drop(part);
+        let snapshot = Snapshot { meta, snapshot: Box::new(file) };
+        let response = running.raft.install_full_snapshot(vote, snapshot).await;
+        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(pb::SnapshotResponse { ballot: Some(wire::ballot(&response.vote)) }))
+    }
+
+    async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<Response<pb::ProposeResponse>, Status> {
+        use pb::propose_response::{Applied, Result as Answer};
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let commands: Vec<Command> = codec::decode(Kind::PeerRequest, &request.commands)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let bytes = request.commands.len();
+        let latest = Instant::now() + TIMEOUT_MAX;
+        let deadline = replica.started.checked_add(Duration::from_millis(request.deadline_ms));
+        let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
+        let running = running(&replica);
+        let proposed = if running.leadership.term() == Some(request.term) {
+            running.proposer.propose_encoded(Arc::new(commands), bytes, deadline).await
+        } else {
+            // The deadline is a time of another leader's clock, or of this replica's before it was restarted.
+            Err(ProposeError::NotLeader { leader: None })
+        };
+        let result = match proposed {
+            Ok(Proposed { index, term, outcomes }) => match codec::encode(Kind::Outcomes, &outcomes) {
+                Ok(outcomes) => Answer::Applied(Applied { index, term, outcomes: outcomes.into() }),
+                // The commands are applied, but their outcomes are too long for an answer.
+                Err(error) => Answer::Refused(refusal::of_proposal(&ProposeError::Unknown { why: error.to_string() })),
+            },
+            Err(error) => Answer::Refused(refusal::of_proposal(&error)),
+        };
+        Ok(Response::new(pb::ProposeResponse { result: Some(result) }))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<pb::ReadIndexRequest>,
+    ) -> Result<Response<pb::ReadIndexResponse>, Status> {
+        use pb::read_index_response::Result as Answer;
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let running = running(&replica);
+        let result = if running.leadership.term().is_none() {
+            let leader = running.members.other_leader().map(|(node, _)| node);
+            Answer::Refused(refusal::of_proposal(&ProposeError::NotLeader { leader }))
+        } else {
+            match running.reads.confirm(deadline(request.timeout_ms)).await {
+                Ok(index) => Answer::Index(index),
+                Err(ReadError::Stopping) => Answer::Refused(refusal::of_proposal(&ProposeError::Stopping)),
+                Err(error) => Answer::Refused(refusal::of_proposal(&ProposeError::Deadline { why: error.to_string() })),
+            }
+        };
+        Ok(Response::new(pb::ReadIndexResponse { result: Some(result) }))
+    }
+
+    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Result<Response<pb::IdentifyResponse>, Status> {
+        let replica = self.replica()?;
+        formation::check_token(&replica, &request.into_inner().token)?;
+        Ok(Response::new(pb::IdentifyResponse {
+            node: replica.node(),
+            name: replica.config.name.clone(),
+            cluster: replica.peers.cluster().map_or(0, |cluster| cluster.0),
+            empty: replica.log.is_unused(),
+            former: replica.former.0.iter().copied().collect(),
+            build: Some(wire::build()),
+            membership: wire::membership(&replica.membership())
+                .map_err(|error| Status::internal(error.to_string()))?
+                .into(),
+        }))
+    }
+
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.replica()?;
+        formation::check_token(&replica, &request.token)?;
+        formation::join(&replica, &request).await?;
+        Ok(Response::new(pb::JoinResponse {}))
+    }
+
+    async fn elect(&self, request: Request<pb::ElectRequest>) -> Result<Response<pb::ElectResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let running = running(&replica);
+        if replica.lifecycle.is_stopping() {
+            return Err(Status::failed_precondition("this replica is stopping"));
+        }
+        let resigned = wire::vote_of(request.resigned)?.leader_id;
+        // Only the leader that has resigned releases this replica from its promise. It must not answer another leader
+        // between this look and the election.
+        let _appending = replica.appending.lock().await;
+        let followed = running.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
+        if followed.map_err(|error| Status::unavailable(error.to_string()))? != resigned {
+            return Err(Status::failed_precondition("this replica has heard of another leader or candidate"));
+        }
+        let asked = running.raft.trigger().elect().await;
+        asked.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(pb::ElectResponse {}))
+    }
+
+    async fn space(&self, request: Request<pb::SpaceRequest>) -> Result<Response<pb::SpaceResponse>, Status> {
+        let replica = self.check(request.into_inner().route)?;
+        let space = pb::Space { name: replica.config.name.clone(), free_bytes: replica.disk.free() };
+        let checkpoints = wire::checkpoints(&replica.checkpoints.all());
+        Ok(Response::new(pb::SpaceResponse { space: Some(space), build: Some(wire::build()), checkpoints }))
+    }
+
+    async fn differs(&self, request: Request<pb::DiffersRequest>) -> Result<Response<pb::DiffersResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        if let Some(other) = request.other {
+            running(&replica).comparison.note_diverged(other, request.rows);
+            return Ok(Response::new(pb::DiffersResponse {}));
+        }
+        if !request.rows.is_empty() {
+            running(&replica).comparison.stop(request.rows);
+            return Ok(Response::new(pb::DiffersResponse {}));
+        }
+        let digest = wire::digest_of(&request.digest).ok_or_else(|| Status::invalid_argument("digest has 16 bytes"))?;
+        running(&replica).comparison.check_own(request.index, digest, &wire::kind_digests_of(&request.kinds));
+        Ok(Response::new(pb::DiffersResponse {}))
+    }
+
+    async fn compare(&self, request: Request<pb::CompareRequest>) -> Result<Response<pb::CompareResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let compared = running(&replica).comparison.compare_rows(deadline(request.timeout_ms)).await;
+        compared.map(Response::new).map_err(Status::unavailable)
+    }
+
+    async fn rows(&self, request: Request<pb::RowsRequest>) -> Result<Response<pb::RowsResponse>, Status> {
+        let pb::RowsRequest { route, index, timeout_ms, after } = request.into_inner();
+        let replica = self.check(route)?;
+        let listed = running(&replica).comparison.rows.list(index, after, deadline(timeout_ms)).await;
+        listed.map(Response::new).map_err(Status::unavailable)
+    }
+
+    async fn change_members(
+        &self,
+        request: Request<pb::ChangeMembersRequest>,
+    ) -> Result<Response<pb::ChangeMembersResponse>, Status> {
+        let request = request.into_inner();
+        let replica = self.check(request.route)?;
+        let running = running(&replica);
+        let change = request.change.ok_or_else(|| Status::invalid_argument("change is missing"))?;
+        let deadline = deadline(request.timeout_ms);
+        let refused = if running.leadership.term().is_none() {
+            let leader = running.members.other_leader().map(|(node, _)| node);
+            Some(refusal::of_proposal(&ProposeError::NotLeader { leader }))
+        } else {
+            match running.member_changes.change_here(&MemberChange::from_wire(change), deadline).await {
+                Ok(Made::Done) => None,
+                Ok(Made::ByNextLeader) => Some(refusal::of_proposal(&ProposeError::NotLeader { leader: None })),
+                Err(error) => Some(refusal::of_member_change(error)),
+            }
+        };
+        Ok(Response::new(pb::ChangeMembersResponse { refused }))
+    }
+}
+
+/// A file that is being received. Dropping this removes it, which also happens if the sender goes away. A snapshot that
+/// is kept has another name by then.
+struct PartFile(PathBuf);
+
+impl Drop for PartFile {
+    fn drop(&mut self) {
+        // If this fails, the next start removes the file.
+        drop(std::fs::remove_file(&self.0));
+    }
+}

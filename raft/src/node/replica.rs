@@ -1,0 +1,205 @@
+//! A replica: its files, which are opened at once, and the parts that work once it belongs to a group.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Instant;
+
+use holdfast_statemachine::Store;
+use holdfast_statemachine::store::Options;
+use tokio::sync::watch;
+
+use super::running::Running;
+use crate::config::NodeConfig;
+use crate::divergence::{Checkpoints, Marks, refuse_diverged};
+use crate::election::LeaderContact;
+use crate::error::Error;
+use crate::lifecycle::{Lifecycle, Tasks};
+use crate::log::LogStore;
+use crate::membership::cluster_version::MemberBuilds;
+use crate::membership::{refuse_removed, refuse_superseded};
+use crate::network::{Inviter, Peers};
+use crate::snapshot::{SnapshotBuilder, SnapshotDir, Transfers};
+use crate::state_machine::StateMachine;
+use crate::status::Phase;
+use crate::storage::applied::{Applied, Position};
+use crate::storage::data_dir::{ClusterRecord, DirLock, Former, Identity, refuse_half_restored};
+use crate::storage::disk::{DataDisk, DiskReserve, Watermark};
+use crate::telemetry::Telemetry;
+use crate::time::leader_clock::wall_clock;
+use crate::types::{NodeId, Raft, StoredMembership};
+
+/// A replica. The handle, the peers' service and the formation share it.
+pub(crate) struct Replica {
+    pub(crate) config: NodeConfig,
+    pub(crate) identity: Identity,
+    pub(crate) former: Former,
+    pub(crate) log: LogStore,
+    pub(crate) store: Arc<Store>,
+    pub(crate) snapshots: Arc<SnapshotDir>,
+    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) peers: Peers,
+    pub(crate) applied: watch::Receiver<Applied>,
+    pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) marks: Arc<Marks>,
+    pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) contact: Arc<LeaderContact>,
+    pub(crate) disk: DataDisk,
+    pub(crate) reserve: Arc<DiskReserve>,
+    pub(crate) watermark: Arc<Watermark>,
+    pub(crate) builds: Arc<MemberBuilds>,
+    pub(crate) started: Instant,
+    /// Whether this replica had voted or stored an entry before it started.
+    pub(crate) was_in_group: bool,
+    /// Held by the append that openraft is given, so that it gets one at a time.
+    pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) phase: watch::Sender<Phase>,
+    /// The term in which this replica leads; see [`Leadership`](crate::election::Leadership).
+    pub(crate) leads: watch::Sender<Option<u64>>,
+    pub(crate) lifecycle: Lifecycle,
+    /// The group that this replica belongs to. Held while it joins one.
+    pub(crate) group: tokio::sync::Mutex<Option<ClusterRecord>>,
+    /// The state machine, until openraft gets it.
+    pub(crate) machine: Mutex<Option<StateMachine>>,
+    pub(crate) running: OnceLock<Running>,
+    /// openraft, for the network that it owns.
+    pub(crate) raft: Arc<OnceLock<Raft>>,
+    pub(crate) tasks: Tasks,
+    _lock: DirLock,
+}
+
+impl Replica {
+    /// Opens all files of a replica. A ledger's store that is damaged is rebuilt. A log that is damaged is an error,
+    /// and so is data of a newer build.
+    pub(crate) fn open(config: NodeConfig) -> Result<(Replica, Option<ClusterRecord>), Error> {
+        config.validate()?;
+        let dir = config.data_dir.clone();
+        // The lock comes first. A log that another process is writing looks like one that a crash cut short.
+        let lock = DirLock::take(&dir)?;
+        refuse_diverged(&dir, &config.name)?;
+        refuse_removed(&dir, &config.name)?;
+        refuse_superseded(&dir, &config.name)?;
+        refuse_half_restored(&dir)?;
+        // On a full disk the reserve has to go before anything is written.
+        let disk = DataDisk::new(&config.free_space, &dir);
+        let reserve = Arc::new(DiskReserve::open(&dir, &disk));
+        let identity = Identity::load_or_create(&dir, &config.name)?;
+        let group = ClusterRecord::load(&dir)?;
+        let log = LogStore::open(&dir.join("log"), &dir.join("log-used"), &config.name)?;
+        let log = log.with_writes(config.log_writes);
+        let snapshots = Arc::new(SnapshotDir::open(&dir.join("snapshots"), config.snapshots.keep_files)?);
+        let store = Arc::new(open_store(&dir, &config.name, &log, &snapshots)?);
+        let machine = StateMachine::new(store.clone(), snapshots.clone())?;
+        let log = log.with_telemetry(machine.telemetry());
+        // openraft 0.9.25 purges a log that ends before the ledger (`StorageHelper::get_initial_state`), and expects a
+        // snapshot of what it purges. Only a disk that has lost synced records leaves such a log.
+        let newest = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
+        if log.last().max(newest) < machine.applied().borrow().log_id {
+            SnapshotBuilder { store: store.clone(), snapshots: snapshots.clone(), telemetry: machine.telemetry() }
+                .build()?;
+        }
+        let peers = Peers::new(config.connect.clone(), config.timings.connect);
+        if let Some(group) = &group {
+            peers.set_cluster(group.cluster);
+        }
+        let lifecycle = Lifecycle::default();
+        let replica = Replica {
+            transfers: Arc::default(),
+            peers,
+            applied: machine.applied(),
+            checkpoints: machine.checkpoints(),
+            marks: machine.marks(),
+            former: Former::load(&dir)?,
+            telemetry: machine.telemetry(),
+            contact: Arc::default(),
+            disk,
+            reserve,
+            watermark: Arc::new(Watermark::new(&config.name, config.disk_watermark)),
+            builds: Arc::default(),
+            started: Instant::now(),
+            was_in_group: !log.is_unused(),
+            appending: Arc::default(),
+            phase: watch::Sender::new(Phase::Forming { why: "starting".to_owned() }),
+            leads: watch::Sender::new(None),
+            group: tokio::sync::Mutex::new(group.clone()),
+            machine: Mutex::new(Some(machine)),
+            running: OnceLock::new(),
+            raft: Arc::default(),
+            tasks: Tasks::new(lifecycle.clone()),
+            lifecycle,
+            _lock: lock,
+            config,
+            identity,
+            log,
+            store,
+            snapshots,
+        };
+        Ok((replica, group))
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.identity.node
+    }
+
+    /// `None` until this replica belongs to a group.
+    pub(crate) fn running(&self) -> Option<&Running> {
+        self.running.get()
+    }
+
+    /// What this replica waits for while it belongs to no group.
+    pub(crate) fn not_ready(&self) -> String {
+        match &*self.phase.borrow() {
+            Phase::Forming { why } | Phase::Outside { why } => why.clone(),
+            Phase::Member => "starting".to_owned(),
+        }
+    }
+
+    /// The last committed membership that this replica has applied.
+    pub(crate) fn membership(&self) -> StoredMembership {
+        Position::decode(self.store.position().as_deref()).unwrap_or_default().membership
+    }
+
+    pub(crate) fn inviter(&self) -> Inviter {
+        Inviter {
+            peers: self.peers.clone(),
+            token: self.config.cluster_token.clone(),
+            timings: self.config.timings.clone(),
+        }
+    }
+
+    /// Returns the state machine once.
+    pub(crate) fn take_machine(&self) -> Option<StateMachine> {
+        self.machine.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+/// Opens the ledger's store. If the newest snapshot is ahead of it, the snapshot is installed, because openraft 0.9.25
+/// would not do that (`StorageHelper::get_initial_state`). Data of a newer build, in the store or in the log, is an
+/// error and stays as it is.
+pub(crate) fn open_store(data_dir: &Path, name: &str, log: &LogStore, snapshots: &SnapshotDir) -> Result<Store, Error> {
+    let failed = |error| Error::store(format!("the data in {}", data_dir.display()), error);
+    let options = Options { now_seconds: wall_clock() / 1_000, ..Options::default() };
+    let opened = Store::open(&data_dir.join("ledger"), options).map_err(failed)?;
+    if let Some(aside) = opened.set_aside {
+        let (path, why) = (aside.path.display(), &aside.why);
+        tracing::error!(%path, %why, "the ledger's store was set aside; rebuilding it");
+    }
+    let store = opened.store;
+    let position = Position::decode(store.position().as_deref())?;
+    let mut applied = position.applied;
+    if let Some((meta, file)) = snapshots.newest()
+        && meta.last_log_id > applied
+    {
+        tracing::warn!(snapshot = meta.snapshot_id, "the ledger is behind the newest snapshot; installing it");
+        store.install(&file.path).map_err(failed)?;
+        if let Some(last) = meta.last_log_id {
+            let committed = applied.map_or(0, |id| id.index);
+            log.follow_snapshot(last, committed).map_err(|error| Error::io("write", log.dir())(error))?;
+        }
+        applied = meta.last_log_id;
+    }
+    log.check_rules(applied)?;
+    match log.purged() {
+        Some(purged) if applied < Some(purged) => Err(Error::LogGap { purged: purged.index, name: name.to_owned() }),
+        _ => Ok(store),
+    }
+}

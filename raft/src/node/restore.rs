@@ -1,0 +1,232 @@
+//! Makes a group of one replica out of what is left of another group: the last resort if a majority is lost.
+//!
+//! The replica gets a new id and its group another id, so that no former member can mix with it. Its whole log is
+//! applied, also what it did not know to be committed. The result becomes the first snapshot of the new group, at an
+//! index and a revision beyond those that the former group may have shown to anybody.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use holdfast_statemachine::{Millis, Revision, Store};
+use openraft::storage::{RaftLogStorage, RaftStateMachine};
+use openraft::{CommittedLeaderId, EntryPayload};
+
+use super::replica::open_store;
+use crate::divergence::refuse_diverged;
+use crate::error::Error;
+use crate::log::{LogStore, Segment};
+use crate::snapshot::{SnapshotDir, meta_of, verify};
+use crate::state_machine::StateMachine;
+use crate::storage::applied::Position;
+use crate::storage::data_dir::{ClusterRecord, DirLock, Former, Identity, Marker, refuse_half_restored};
+use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
+
+/// For `SnapshotDir::keep`: no leader sends snapshots during a restore, so none waits to be installed.
+const NOTHING_WAITS: Option<u64> = Some(u64::MAX);
+
+/// What a restore from a snapshot writes to a data directory.
+const WRITTEN: [&str; 7] = ["identity", "group", "former", "log", "log-used", "ledger", "snapshots"];
+
+/// What is left of a group, in the data directory of one of its replicas.
+pub struct Remains {
+    data_dir: PathBuf,
+    name: String,
+    address: Option<String>,
+    log: LogStore,
+    store: Arc<Store>,
+    snapshots: Arc<SnapshotDir>,
+    _lock: DirLock,
+}
+
+/// What a data directory has of its group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summary {
+    /// The replica's name.
+    pub name: String,
+    /// The group; `None` if the data came from a snapshot file.
+    pub cluster: Option<ClusterId>,
+    /// The names of the group's members.
+    pub members: Vec<String>,
+    /// The last entry of the log.
+    pub last_log: u64,
+    /// That entry's term.
+    pub term: u64,
+    /// The last entry applied to the ledger. Later ones are applied when the new group is made.
+    pub applied: u64,
+    /// The ledger's revision there.
+    pub revision: Revision,
+    /// The ledger's time there, in milliseconds since 1970.
+    pub time: Millis,
+}
+
+impl Remains {
+    /// Opens the data directory of a replica that is not running, and repairs what a start would repair. In the new
+    /// group the replica is at `address`, or where it was.
+    pub fn open(data_dir: &Path, address: Option<String>) -> Result<Remains, Error> {
+        refuse_half_restored(data_dir)?;
+        let missing =
+            || Error::Config { key: "data_dir", why: format!("{} has no replica's data", data_dir.display()) };
+        let identity = Identity::load(data_dir)?.ok_or_else(missing)?;
+        let lock = DirLock::take(data_dir)?;
+        refuse_diverged(data_dir, &identity.name)?;
+        ClusterRecord::load(data_dir)?.ok_or_else(missing)?;
+        Remains::read(data_dir, identity.name, address, lock)
+    }
+
+    /// Puts a snapshot file into an empty data directory, for a replica of this name or else for the first member by
+    /// name. The file stays as it is. Until the group is founded, no replica starts there, and this may be repeated.
+    pub fn from_snapshot(
+        file: &Path,
+        data_dir: &Path,
+        name: Option<String>,
+        address: Option<String>,
+    ) -> Result<Remains, Error> {
+        let meta = verify(file, &format!("the snapshot {}", file.display()))?;
+        let members = meta.last_membership.membership();
+        let name = name.or_else(|| members.nodes().map(|(_, member)| member.name.clone()).min()).unwrap_or_default();
+        if address.is_none() {
+            address_of(members, &name)?;
+        }
+        let lock = DirLock::take(data_dir)?;
+        begin_restoring(data_dir)?;
+        let snapshots = SnapshotDir::open(&data_dir.join("snapshots"), 1)?;
+        let part = snapshots.new_part();
+        std::fs::copy(file, &part.path).map_err(Error::io("copy", file))?;
+        let copied = std::fs::File::open(&part.path).and_then(|copy| copy.sync_all());
+        copied.map_err(Error::io("sync", &part.path))?;
+        snapshots.keep(&part, &meta, NOTHING_WAITS)?;
+        Remains::read(data_dir, name, address, lock)
+    }
+
+    fn read(data_dir: &Path, name: String, address: Option<String>, lock: DirLock) -> Result<Remains, Error> {
+        let log = LogStore::open(&data_dir.join("log"), &data_dir.join("log-used"), &name)?;
+        let snapshots = Arc::new(SnapshotDir::open(&data_dir.join("snapshots"), 1)?);
+        let store = Arc::new(open_store(data_dir, &name, &log, &snapshots)?);
+        Ok(Remains { data_dir: data_dir.to_owned(), name, address, log, store, snapshots, _lock: lock })
+    }
+
+    /// What the directory has now.
+    pub fn summary(&self) -> Result<Summary, Error> {
+        let applied = self.position()?.applied;
+        let clock = self.store.read(|ledger| ledger.tables().clock());
+        let last = self.log.last().max(applied);
+        let mut members: Vec<_> = self.members()?.nodes().map(|(_, member)| member.name.clone()).collect();
+        members.sort();
+        Ok(Summary {
+            name: self.name.clone(),
+            cluster: ClusterRecord::load(&self.data_dir)?.map(|group| group.cluster),
+            members,
+            last_log: last.map_or(0, |id| id.index),
+            term: last.map_or(0, |id| id.leader_id.term),
+            applied: applied.map_or(0, |id| id.index),
+            revision: clock.revision,
+            time: clock.time,
+        })
+    }
+
+    /// Applies those entries of an archive that the ledger lacks. They have to follow it without a gap.
+    pub async fn replay(&self, segment: &Segment) -> Result<(), Error> {
+        let (wanted, mut entries) = (self.next_index()?, segment.entries()?);
+        entries.retain(|entry| entry.log_id.index >= wanted);
+        if let Some(found) = entries.first().map(|entry| entry.log_id.index).filter(|found| *found != wanted) {
+            return Err(Error::ArchiveGap { wanted, found });
+        }
+        self.apply(entries).await
+    }
+
+    /// Makes the replica the only member of a new group, whose index and revision are higher by at least `raise`.
+    /// After an interruption the restore may be repeated from its beginning.
+    pub async fn found_group(mut self, raise: u64) -> Result<Summary, Error> {
+        let members = self.members()?;
+        let address = self.address.take().map_or_else(|| address_of(&members, &self.name), Ok)?;
+        let mut former = Former::load(&self.data_dir)?;
+        former.0.extend(members.nodes().map(|(node, _)| *node));
+        let identity = Identity::new(&self.name);
+        // From here on the replica cannot talk to its former group. It would do harm there with what comes next.
+        ClusterRecord::new(BTreeMap::new()).store(&self.data_dir)?;
+        identity.store(&self.data_dir)?;
+        former.store(&self.data_dir)?;
+        loop {
+            let entries = self.log.batch(self.next_index()?, u64::MAX)?;
+            if entries.is_empty() {
+                break;
+            }
+            self.apply(entries).await?;
+        }
+        let failed = |error| Error::Store(format!("the log cannot be written: {error}"));
+        let voted = self.log.read_vote().await.map_err(failed)?.map_or(0, |vote| vote.leader_id.term);
+        let term = voted.max(self.summary()?.term) + 1;
+        self.log.save_vote(&Vote::new(term, identity.node)).await.map_err(failed)?;
+        let first = LogId::new(CommittedLeaderId::new(term, identity.node), self.next_index()? + raise);
+        let member = Member { name: identity.name, address };
+        let only = Membership::new(vec![[identity.node].into()], BTreeMap::from([(identity.node, member)]));
+        self.begin_at(&Position { applied: Some(first), membership: StoredMembership::new(Some(first), only) }, raise)?;
+        self.log.purge(first).await.map_err(failed)?;
+        for marker in [Marker::Removed, Marker::Superseded, Marker::Restoring] {
+            marker.clear(&self.data_dir)?;
+        }
+        self.summary()
+    }
+
+    /// Writes the new group's first snapshot and installs it. Once it has its name, a start would install it, too.
+    fn begin_at(&self, position: &Position, raise: u64) -> Result<(), Error> {
+        let failed = |error| Error::store("the new group's snapshot", error);
+        let position = position.encode().map_err(|error| Error::Store(error.to_string()))?;
+        let part = self.snapshots.new_part();
+        let info = self.store.write_restored(&part.path, &position, raise).map_err(failed)?;
+        let file = self.snapshots.keep(&part, &meta_of(&info)?, NOTHING_WAITS)?;
+        self.store.install(&file.path).map(drop).map_err(failed)
+    }
+
+    async fn apply(&self, entries: Vec<Entry>) -> Result<(), Error> {
+        let mut machine = StateMachine::new(self.store.clone(), self.snapshots.clone())?;
+        machine.apply(entries).await.map(drop).map_err(|error| Error::Store(error.to_string()))
+    }
+
+    /// The members at the end of the log.
+    fn members(&self) -> Result<Membership, Error> {
+        let (mut members, mut next) = (self.position()?.membership.membership().clone(), self.next_index()?);
+        loop {
+            let entries = self.log.batch(next, u64::MAX)?;
+            if entries.is_empty() {
+                return Ok(members);
+            }
+            for entry in entries {
+                next = entry.log_id.index + 1;
+                if let EntryPayload::Membership(later) = entry.payload {
+                    members = later;
+                }
+            }
+        }
+    }
+
+    fn position(&self) -> Result<Position, Error> {
+        Position::decode(self.store.position().as_deref())
+    }
+
+    /// The index of the first entry that the ledger lacks.
+    fn next_index(&self) -> Result<u64, Error> {
+        Ok(self.position()?.applied.map_or(0, |id| id.index + 1))
+    }
+}
+
+/// Marks a directory as being restored. What an unfinished restore has left goes, since it may be of another snapshot.
+fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
+    let is_repeated = Marker::Restoring.read(data_dir)?.is_some();
+    for path in WRITTEN.iter().map(|name| data_dir.join(name)).filter(|path| path.exists()) {
+        if !is_repeated {
+            let why = format!("{} has the data of a replica: a snapshot needs an empty directory", data_dir.display());
+            return Err(Error::Config { key: "data_dir", why });
+        }
+        let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        removed.map_err(Error::io("remove", path))?;
+    }
+    Marker::Restoring.write(data_dir, "").map_err(Error::io("write", data_dir))
+}
+
+/// Where a member was. It is found by its name, because an interrupted restore has changed its id.
+fn address_of(members: &Membership, name: &str) -> Result<String, Error> {
+    let own = members.nodes().find(|(_, member)| member.name == name).map(|(_, member)| member.address.clone());
+    own.ok_or_else(|| Error::Config { key: "address", why: format!("is needed: the group had no member {name}") })
+}

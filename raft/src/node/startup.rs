@@ -1,0 +1,349 @@
+//! Starts openraft once a replica belongs to a group, and the parts around openraft, each with what it uses.
+
+use std::sync::Arc;
+
+use super::housekeeping::Housekeeping;
+use super::replica::Replica;
+use super::running::Running;
+use crate::config::NodeConfig;
+use crate::divergence::{Comparison, FileCheck, RowSurvey};
+use crate::election::{Leadership, PreVote};
+use crate::error::Error;
+use crate::membership::cluster_version::VersionUpgrader;
+use crate::membership::survey::Survey;
+use crate::membership::{ChangeRouter, LeadershipTransfer, MemberChanger, Removal, Succession};
+use crate::network::Network;
+use crate::network::members::Members;
+use crate::request::read_index::{ReadIndex, Rounds};
+use crate::request::{GroupCommit, Proposer, Timers};
+use crate::snapshot::{ScheduleInputs, SnapshotSchedule};
+use crate::state_machine::StateMachine;
+use crate::status::Phase;
+use crate::storage::data_dir::ClusterRecord;
+use crate::time::deadline::millis;
+use crate::time::leader_lease::LeaderLease;
+use crate::types::Raft;
+
+impl Replica {
+    /// Makes this replica take part in a group that is on its disk already. The caller holds the lock of `group`.
+    ///
+    /// A formation that is begun again may call this again with another group id. Only the id in messages changes then.
+    pub(crate) async fn begin(&self, group: &ClusterRecord) -> Result<(), Error> {
+        self.peers.set_cluster(group.cluster);
+        let Some(machine) = self.take_machine() else { return Ok(()) };
+        let lease = Arc::new(LeaderLease::default());
+        let raft = self.start_raft(machine, lease.clone()).await?;
+        let running = Startup::new(self, raft, lease).run();
+        if self.running.set(running).is_err() {
+            unreachable!("the state machine is taken once");
+        }
+        self.phase.send_replace(Phase::Member);
+        tracing::info!(cluster = %group.cluster, node = self.node(), "this replica is a member of its group");
+        Ok(())
+    }
+
+    async fn start_raft(&self, machine: StateMachine, lease: Arc<LeaderLease>) -> Result<Raft, Error> {
+        let network = Network {
+            peers: self.peers.clone(),
+            node: self.node(),
+            lease,
+            transfers: self.transfers.clone(),
+            unsynced: self.log.unsynced(),
+            heartbeat: self.config.timings.heartbeat,
+            lease_time: self.config.timings.election_min,
+            applied: self.applied.clone(),
+            started: self.started,
+            raft: Arc::downgrade(&self.raft),
+            telemetry: self.telemetry.clone(),
+        };
+        let config = Arc::new(raft_config(&self.config)?);
+        let raft = Raft::new(self.node(), config, network, self.log.clone(), machine).await;
+        let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
+        drop(self.raft.set(raft.clone()));
+        Ok(raft)
+    }
+}
+
+/// Makes the parts around openraft and spawns their tasks.
+struct Startup<'a> {
+    replica: &'a Replica,
+    raft: Raft,
+    members: Members,
+    leadership: Arc<Leadership>,
+}
+
+impl Startup<'_> {
+    fn new(replica: &Replica, raft: Raft, lease: Arc<LeaderLease>) -> Startup<'_> {
+        let times = (replica.config.timings.election_min, replica.config.timings.election_max);
+        let leadership = Arc::new(Leadership::new(raft.clone(), lease, times, replica.leads.clone()));
+        Startup { replica, members: Members::new(raft.clone()), raft, leadership }
+    }
+
+    fn run(self) -> Running {
+        let Startup { replica, raft, leadership, .. } = &self;
+        let limits = replica.config.limits.clone();
+        let (group_commit, batcher) =
+            GroupCommit::new(raft.clone(), replica.store.clone(), limits, leadership.subscribe());
+        let (reads, rounds) = ReadIndex::new(self.rounds(), replica.applied.clone());
+        let (group_commit, reads) = (Arc::new(group_commit), Arc::new(reads));
+        let proposer = Arc::new(self.proposer(&group_commit, &reads));
+        let pre_vote = Arc::new(self.pre_vote());
+        let comparison = Arc::new(self.comparison());
+        let changer = Arc::new(self.changer(&group_commit));
+        let member_changes = self.member_changes(&changer);
+        let housekeeping = self.housekeeping(&proposer, &changer, &comparison);
+
+        let tasks = &replica.tasks;
+        let (applied, heartbeat) = (replica.applied.clone(), replica.config.timings.heartbeat);
+        let (unsynced, lifecycle) = (replica.log.unsynced(), replica.lifecycle.clone());
+        tasks.spawn(async move { lifecycle.fail_to_write("the log", &unsynced.failure().await) });
+        tasks.spawn(batcher);
+        tasks.spawn(rounds);
+        tasks.spawn(leadership.clone().watch(applied, heartbeat, replica.lifecycle.clone()));
+        tasks.spawn(pre_vote.clone().stand_when_due());
+        tasks.spawn(housekeeping.run());
+        tasks.spawn(self.removal().watch());
+        tasks.spawn(self.succession().watch());
+        tasks.spawn(self.due_entries(&group_commit).run());
+        tasks.spawn(self.file_check().run());
+        tasks.spawn(comparison.clone().run(replica.store.clone(), replica.config.timings.row_check));
+        let Startup { raft, members, leadership, .. } = self;
+        Running { raft, members, leadership, pre_vote, group_commit, proposer, reads, member_changes, comparison }
+    }
+
+    fn rounds(&self) -> Rounds {
+        Rounds {
+            raft: self.raft.clone(),
+            leadership: self.leadership.clone(),
+            members: self.members.clone(),
+            peers: self.replica.peers.clone(),
+            heartbeat: self.replica.config.timings.heartbeat,
+        }
+    }
+
+    fn proposer(&self, group_commit: &Arc<GroupCommit>, reads: &Arc<ReadIndex>) -> Proposer {
+        let replica = self.replica;
+        Proposer {
+            node: replica.node(),
+            group_commit: group_commit.clone(),
+            reads: reads.clone(),
+            leadership: self.leadership.clone(),
+            members: self.members.clone(),
+            applied: replica.applied.clone(),
+            watermark: replica.watermark.clone(),
+            contact: replica.contact.clone(),
+            peers: replica.peers.clone(),
+            lifecycle: replica.lifecycle.clone(),
+            limits: replica.config.limits.clone(),
+            timings: replica.config.timings.clone(),
+        }
+    }
+
+    fn due_entries(&self, group_commit: &Arc<GroupCommit>) -> Timers {
+        Timers {
+            store: self.replica.store.clone(),
+            applied: self.replica.applied.clone(),
+            leadership: self.leadership.clone(),
+            watermark: self.replica.watermark.clone(),
+            group_commit: group_commit.clone(),
+            timings: self.replica.config.timings.clone(),
+        }
+    }
+
+    fn pre_vote(&self) -> PreVote {
+        let replica = self.replica;
+        PreVote {
+            node: replica.node(),
+            raft: self.raft.clone(),
+            members: self.members.clone(),
+            leadership: self.leadership.clone(),
+            contact: replica.contact.clone(),
+            appending: replica.appending.clone(),
+            voted: tokio::sync::Mutex::default(),
+            peers: replica.peers.clone(),
+            lifecycle: replica.lifecycle.clone(),
+            timings: replica.config.timings.clone(),
+            started: replica.started,
+            was_in_group: replica.was_in_group,
+        }
+    }
+
+    fn comparison(&self) -> Comparison {
+        let replica = self.replica;
+        let rows = RowSurvey {
+            node: replica.node(),
+            raft: self.raft.clone(),
+            members: self.members.clone(),
+            peers: replica.peers.clone(),
+            leadership: self.leadership.clone(),
+            watermark: replica.watermark.clone(),
+            applied: replica.applied.clone(),
+            marks: replica.marks.clone(),
+            turn: tokio::sync::Mutex::default(),
+        };
+        Comparison {
+            rows,
+            diverged: std::sync::Mutex::default(),
+            telemetry: replica.telemetry.clone(),
+            checkpoints: replica.checkpoints.clone(),
+            members: self.members.clone(),
+            peers: replica.peers.clone(),
+            lifecycle: replica.lifecycle.clone(),
+            node: replica.node(),
+            name: replica.config.name.clone(),
+            data_dir: replica.config.data_dir.clone(),
+            timeout: replica.config.timings.election_min,
+        }
+    }
+
+    fn file_check(&self) -> FileCheck {
+        let replica = self.replica;
+        FileCheck {
+            store: replica.store.clone(),
+            disk: replica.disk.clone(),
+            disk_watermark: replica.config.disk_watermark,
+            lifecycle: replica.lifecycle.clone(),
+            every: replica.config.timings.file_check,
+        }
+    }
+
+    fn survey(&self) -> Survey {
+        Survey {
+            node: self.replica.node(),
+            members: self.members.clone(),
+            peers: self.replica.peers.clone(),
+            disk: self.replica.disk.clone(),
+            checkpoints: self.replica.checkpoints.clone(),
+        }
+    }
+
+    fn removal(&self) -> Removal {
+        let replica = self.replica;
+        Removal {
+            node: replica.node(),
+            name: replica.config.name.clone(),
+            data_dir: replica.config.data_dir.clone(),
+            store: replica.store.clone(),
+            inviter: replica.inviter(),
+            leadership: self.leadership.clone(),
+            contact: replica.contact.clone(),
+            lifecycle: replica.lifecycle.clone(),
+            timings: replica.config.timings.clone(),
+        }
+    }
+
+    fn succession(&self) -> Succession {
+        let replica = self.replica;
+        Succession {
+            node: replica.node(),
+            name: replica.config.name.clone(),
+            data_dir: replica.config.data_dir.clone(),
+            raft: self.raft.clone(),
+            inviter: replica.inviter(),
+            contact: replica.contact.clone(),
+            lifecycle: replica.lifecycle.clone(),
+        }
+    }
+
+    fn changer(&self, group_commit: &Arc<GroupCommit>) -> MemberChanger {
+        MemberChanger {
+            node: self.replica.node(),
+            address: self.replica.config.address.clone(),
+            raft: self.raft.clone(),
+            members: self.members.clone(),
+            inviter: self.replica.inviter(),
+            survey: self.survey(),
+            applied: self.replica.applied.clone(),
+            transfer: self.transfer(group_commit),
+            changing: Arc::default(),
+        }
+    }
+
+    fn transfer(&self, group_commit: &Arc<GroupCommit>) -> LeadershipTransfer {
+        LeadershipTransfer {
+            node: self.replica.node(),
+            raft: self.raft.clone(),
+            members: self.members.clone(),
+            leadership: self.leadership.clone(),
+            group_commit: group_commit.clone(),
+            peers: self.replica.peers.clone(),
+            survey: self.survey(),
+            election_min: self.replica.config.timings.election_min,
+        }
+    }
+
+    fn member_changes(&self, changer: &Arc<MemberChanger>) -> ChangeRouter {
+        ChangeRouter {
+            changer: changer.clone(),
+            leadership: self.leadership.clone(),
+            members: self.members.clone(),
+            peers: self.replica.peers.clone(),
+            heartbeat: self.replica.config.timings.heartbeat,
+        }
+    }
+
+    fn snapshot_schedule(&self) -> SnapshotSchedule {
+        let replica = self.replica;
+        let inputs = ScheduleInputs {
+            raft: self.raft.clone(),
+            log: replica.log.clone(),
+            snapshots: replica.snapshots.clone(),
+            transfers: replica.transfers.clone(),
+            applied: replica.applied.clone(),
+            disk: replica.disk.clone(),
+        };
+        SnapshotSchedule::new(inputs, replica.config.snapshots.clone(), replica.config.disk_watermark)
+    }
+
+    fn housekeeping(
+        &self,
+        proposer: &Arc<Proposer>,
+        changer: &Arc<MemberChanger>,
+        comparison: &Arc<Comparison>,
+    ) -> Housekeeping {
+        let replica = self.replica;
+        let rules = VersionUpgrader {
+            store: replica.store.clone(),
+            members: self.members.clone(),
+            proposer: proposer.clone(),
+            changing: changer.changing.clone(),
+            timeout: replica.config.timings.election_max,
+        };
+        Housekeeping {
+            snapshots: self.snapshot_schedule(),
+            disk: replica.disk.clone(),
+            reserve: replica.reserve.clone(),
+            watermark: replica.watermark.clone(),
+            leadership: self.leadership.clone(),
+            survey: self.survey(),
+            builds: replica.builds.clone(),
+            comparison: comparison.clone(),
+            rules,
+            changer: changer.clone(),
+            timings: replica.config.timings.clone(),
+        }
+    }
+}
+
+fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Error> {
+    let timings = &config.timings;
+    let election_min = millis(timings.election_min);
+    let config = openraft::Config {
+        cluster_name: config.name.clone(),
+        heartbeat_interval: millis(timings.heartbeat),
+        // `PreVote` decides when this replica stands. openraft only uses the maximum, as the time for which it votes
+        // for nobody after it heard of a leader.
+        enable_elect: false,
+        election_timeout_min: election_min,
+        election_timeout_max: election_min + 1,
+        install_snapshot_timeout: millis(timings.snapshot),
+        // `LogStore` bounds an append by its bytes.
+        max_payload_entries: 4_096,
+        // `SnapshotSchedule` decides when a snapshot is taken and how far the log is purged.
+        snapshot_policy: openraft::SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        purge_batch_size: 1,
+        ..openraft::Config::default()
+    };
+    config.validate().map_err(|error| Error::Config { key: "timings", why: error.to_string() })
+}

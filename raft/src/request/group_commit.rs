@@ -1,0 +1,332 @@
+//! Group commit: the leader puts the commands of many callers into one entry.
+//!
+//! openraft syncs one entry at a time. While an entry is in flight, callers wait, and the next entry takes the commands
+//! of as many of them as fit. If no entry is in flight, commands are proposed at once. [`Limits`] bounds all that
+//! waits.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_statemachine::{Command, Millis, Outcome, Rejection, Store};
+use openraft::error::ClientWriteError;
+use openraft::raft::ClientWriteResponse;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::config::Limits;
+use crate::error::ProposeError;
+use crate::telemetry::Traces;
+use crate::time::leader_clock::{LeaderClock, entries_behind};
+use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
+
+/// The result of a proposal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposed {
+    /// The log index of the entry that holds the commands. Other proposals may be in the same entry.
+    pub index: u64,
+    /// That entry's term.
+    pub term: u64,
+    /// One for each command, in order.
+    pub outcomes: Vec<Result<Outcome, Rejection>>,
+}
+
+/// Where callers hand in their commands.
+#[derive(Debug)]
+pub(crate) struct GroupCommit {
+    queue: mpsc::UnboundedSender<Caller>,
+    limits: Limits,
+    waiting: Arc<Waiting>,
+    /// How many callers have no answer yet.
+    unanswered: watch::Sender<usize>,
+}
+
+/// The commands that wait for a place in an entry.
+#[derive(Debug, Default)]
+struct Waiting {
+    commands: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+/// A caller and its commands.
+struct Caller {
+    commands: Arc<Vec<Command>>,
+    bytes: usize,
+    /// After this the commands are not proposed any more.
+    deadline: Instant,
+    claim: Arc<Claim>,
+    traces: Traces,
+    reply: oneshot::Sender<Result<Proposed, ProposeError>>,
+}
+
+/// Decides whether commands that wait are proposed or given up. The batcher and the caller both make a claim, and the
+/// first one counts. So a caller that gives up knows for certain whether its commands were proposed.
+#[derive(Debug, Default)]
+struct Claim(AtomicU8);
+
+const FREE: u8 = 0;
+const TAKEN: u8 = 1;
+const GIVEN_UP: u8 = 2;
+
+impl Claim {
+    /// Returns `false` if another claim was made before.
+    fn make(&self, claim: u8) -> bool {
+        self.0.compare_exchange(FREE, claim, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    }
+}
+
+impl GroupCommit {
+    /// The second value is the task that proposes the entries. The caller spawns it.
+    pub(crate) fn new(
+        raft: Raft,
+        store: Arc<Store>,
+        limits: Limits,
+        leadership: watch::Receiver<Option<u64>>,
+    ) -> (GroupCommit, impl Future<Output = ()> + Send) {
+        let (queue, incoming) = mpsc::unbounded_channel();
+        let waiting = Arc::new(Waiting::default());
+        let batcher = Batcher {
+            raft,
+            store,
+            limits: limits.clone(),
+            leadership,
+            clock: LeaderClock::default(),
+            waiting: waiting.clone(),
+            incoming,
+            left_over: None,
+            in_flight: FuturesUnordered::new(),
+        };
+        (GroupCommit { queue, limits, waiting, unanswered: watch::Sender::new(0) }, batcher.run())
+    }
+
+    /// Proposes commands that are `bytes` long if this replica leads, and waits until they are applied. Commands that
+    /// are not proposed before the deadline never will be.
+    pub(crate) async fn propose(
+        &self,
+        commands: Arc<Vec<Command>>,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        self.admit(commands.len(), bytes)?;
+        let _unanswered = Unanswered::new(&self.unanswered);
+        let claim = Arc::new(Claim::default());
+        let (reply, answer) = oneshot::channel();
+        let caller = Caller { commands, bytes, deadline, claim: claim.clone(), traces: Traces::current(), reply };
+        self.queue.send(caller).map_err(|_| ProposeError::Stopping)?;
+        match tokio::time::timeout_at(deadline.into(), answer).await {
+            Ok(Ok(answer)) => answer,
+            // The batcher ended while the commands were in its queue.
+            Ok(Err(_)) if claim.make(GIVEN_UP) => Err(ProposeError::Stopping),
+            Ok(Err(_)) => Err(ProposeError::Unknown { why: "this replica stopped".to_owned() }),
+            Err(_) if claim.make(GIVEN_UP) => Err(waited_too_long()),
+            Err(_) => Err(ProposeError::Unknown { why: "not applied before the deadline".to_owned() }),
+        }
+    }
+
+    /// Waits until every caller has its answer, or until the deadline.
+    pub(crate) async fn drain(&self, deadline: Instant) {
+        let mut unanswered = self.unanswered.subscribe();
+        drop(tokio::time::timeout_at(deadline.into(), unanswered.wait_for(|callers| *callers == 0)).await);
+    }
+
+    fn admit(&self, commands: usize, bytes: usize) -> Result<(), ProposeError> {
+        // A proposal without commands takes a place in the queue, too.
+        let count = commands.max(1);
+        let all_commands = self.waiting.commands.fetch_add(count, Ordering::AcqRel) + count;
+        let all_bytes = self.waiting.bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
+        if all_commands > self.limits.waiting_commands || all_bytes > self.limits.waiting_bytes {
+            self.waiting.remove(commands, bytes);
+            return Err(ProposeError::Overloaded { commands: all_commands - count, bytes: all_bytes - bytes });
+        }
+        Ok(())
+    }
+}
+
+/// Counts a caller until it has its answer or gives up.
+struct Unanswered<'a>(&'a watch::Sender<usize>);
+
+impl Unanswered<'_> {
+    fn new(callers: &watch::Sender<usize>) -> Unanswered<'_> {
+        callers.send_modify(|callers| *callers += 1);
+        Unanswered(callers)
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|callers| *callers -= 1);
+    }
+}
+
+impl Waiting {
+    fn remove(&self, commands: usize, bytes: usize) {
+        self.commands.fetch_sub(commands.max(1), Ordering::AcqRel);
+        self.bytes.fetch_sub(bytes, Ordering::AcqRel);
+    }
+}
+
+type WriteResult = Result<ClientWriteResponse<TypeConfig>, ClientWriteError<NodeId, Member>>;
+
+/// An entry that openraft was given and that is not applied yet.
+struct InFlight {
+    callers: Vec<Caller>,
+    /// Whether openraft gave the entry to the log. If not, it can never be committed.
+    logged: Arc<AtomicBool>,
+}
+
+/// Puts the commands of the callers in the queue into entries.
+struct Batcher {
+    raft: Raft,
+    store: Arc<Store>,
+    limits: Limits,
+    leadership: watch::Receiver<Option<u64>>,
+    clock: LeaderClock,
+    waiting: Arc<Waiting>,
+    incoming: mpsc::UnboundedReceiver<Caller>,
+    /// The first caller whose commands did not fit into the last entry.
+    left_over: Option<Caller>,
+    in_flight: FuturesUnordered<BoxFuture<'static, (Option<WriteResult>, InFlight)>>,
+}
+
+impl Batcher {
+    async fn run(mut self) {
+        loop {
+            let room = self.in_flight.len() < self.limits.entries_in_flight;
+            if room && let Some(first) = self.left_over.take() {
+                self.submit(first).await;
+                continue;
+            }
+            tokio::select! {
+                Some((result, entry)) = self.in_flight.next() => entry.finish(result),
+                first = self.incoming.recv(), if room => match first {
+                    Some(first) => self.submit(first).await,
+                    None => return,
+                },
+                // After this replica has lost leadership, the fate of entries in flight may stay open for long. Their
+                // callers go on waiting, and later callers must not wait behind them.
+                changed = self.leadership.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    for mut entry in std::mem::take(&mut self.in_flight) {
+                        tokio::spawn(async move {
+                            let (result, entry) = (&mut entry).await;
+                            entry.finish(result);
+                        });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Proposes one entry with the commands of `first` and of as many other callers as fit.
+    async fn submit(&mut self, first: Caller) {
+        let callers = self.gather(first);
+        let Some(term) = *self.leadership.borrow() else {
+            let leader = self.raft.metrics().borrow().current_leader;
+            return refuse(callers, &ProposeError::NotLeader { leader });
+        };
+        let commands: Vec<&Command> = callers.iter().flat_map(|caller| caller.commands.iter()).collect();
+        let now = self.clock.now(term, || self.store.read(|ledger| ledger.tables().clock().time));
+        self.catch_up(now).await;
+        let proposed = Proposal::encode(now, &commands);
+        let mut proposal = match proposed {
+            Ok(proposal) => proposal,
+            Err(error) => {
+                let why = format!("the commands cannot be encoded: {error}");
+                return refuse(callers, &ProposeError::Deadline { why });
+            }
+        };
+        let logged = Arc::new(AtomicBool::new(false));
+        proposal.logged = Some(logged.clone());
+        proposal.traces = Traces::of_all(callers.iter().map(|caller| &caller.traces));
+        let entry = InFlight { callers, logged };
+        match self.raft.client_write_ff(proposal).await {
+            Ok(answer) => self.in_flight.push(Box::pin(async move { (answer.await.ok(), entry) })),
+            Err(_stopped) => refuse(entry.callers, &ProposeError::Stopping),
+        }
+    }
+
+    /// Proposes empty entries if the ledger's time is far behind the leader's, because one entry moves it by a bounded
+    /// step. Otherwise a period that the next entry begins would end early. Nothing waits for these entries: they are
+    /// applied before the next one.
+    async fn catch_up(&mut self, now: Millis) {
+        let ledger = self.store.read(|ledger| ledger.tables().clock().time);
+        let behind = entries_behind(ledger, now);
+        for _ in 0..behind {
+            let Ok(empty) = Proposal::encode(now, &[]) else { return };
+            if self.raft.client_write_ff(empty).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Takes callers from the queue, `first` before all, until the entry is full or the queue is empty.
+    fn gather(&mut self, first: Caller) -> Vec<Caller> {
+        let ((mut commands, mut bytes), now) = ((0, 0), Instant::now());
+        let mut callers = Vec::new();
+        let mut next = Some(first);
+        while let Some(caller) = next {
+            commands += caller.commands.len();
+            bytes += caller.bytes;
+            if !callers.is_empty() && (commands > self.limits.entry_commands || bytes > self.limits.entry_bytes) {
+                self.left_over = Some(caller);
+                break;
+            }
+            self.waiting.remove(caller.commands.len(), caller.bytes);
+            // A caller that went away before its deadline has made no claim.
+            if now >= caller.deadline {
+                if caller.claim.make(GIVEN_UP) {
+                    caller.answer(Err(waited_too_long()));
+                }
+            } else if caller.claim.make(TAKEN) {
+                callers.push(caller);
+            }
+            next = self.incoming.try_recv().ok();
+        }
+        callers
+    }
+}
+
+fn waited_too_long() -> ProposeError {
+    ProposeError::Deadline { why: "the commands were waiting for a place in an entry".to_owned() }
+}
+
+fn refuse(callers: Vec<Caller>, error: &ProposeError) {
+    for caller in callers {
+        caller.answer(Err(error.clone()));
+    }
+}
+
+impl Caller {
+    fn answer(self, answer: Result<Proposed, ProposeError>) {
+        // A caller whose deadline has passed is gone.
+        drop(self.reply.send(answer));
+    }
+}
+
+impl InFlight {
+    /// `result` is `None` if openraft dropped the entry without an answer.
+    fn finish(self, result: Option<WriteResult>) {
+        let error = match result {
+            Some(Ok(response)) => return self.distribute(response),
+            Some(Err(ClientWriteError::ForwardToLeader(forward))) if !self.logged.load(Ordering::Acquire) => {
+                ProposeError::NotLeader { leader: forward.leader_id }
+            }
+            Some(Err(error)) => ProposeError::Unknown { why: error.to_string() },
+            None => ProposeError::Unknown { why: "this replica stopped".to_owned() },
+        };
+        refuse(self.callers, &error);
+    }
+
+    /// Gives each caller the outcomes of its own commands.
+    fn distribute(self, response: ClientWriteResponse<TypeConfig>) {
+        let (index, term) = (response.log_id.index, response.log_id.leader_id.term);
+        let mut outcomes = response.data.outcomes.into_iter();
+        for caller in self.callers {
+            let outcomes = outcomes.by_ref().take(caller.commands.len()).collect();
+            caller.answer(Ok(Proposed { index, term, outcomes }));
+        }
+    }
+}

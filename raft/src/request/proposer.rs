@@ -1,0 +1,192 @@
+//! Proposes commands: here if this replica leads, else by forwarding them to the leader.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use holdfast_api::raft::v1 as pb;
+use holdfast_statemachine::Command;
+use holdfast_statemachine::codec::{self, Kind};
+use tokio::sync::watch;
+
+use super::gated::GatedCommands;
+use super::group_commit::{GroupCommit, Proposed};
+use super::read_index::ReadIndex;
+use crate::config::{Limits, Timings};
+use crate::election::{LeaderContact, Leadership};
+use crate::error::{ProposeError, ReadError};
+use crate::lifecycle::Lifecycle;
+use crate::network::members::Members;
+use crate::network::{CallError, Peers, refusal};
+use crate::storage::applied::Applied;
+use crate::storage::disk::Watermark;
+use crate::telemetry::in_current_trace;
+use crate::time::deadline::pause_before_retry;
+use crate::types::{Member, NodeId};
+
+/// Proposes commands on any replica.
+pub(crate) struct Proposer {
+    pub(crate) node: NodeId,
+    pub(crate) group_commit: Arc<GroupCommit>,
+    pub(crate) reads: Arc<ReadIndex>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) members: Members,
+    pub(crate) applied: watch::Receiver<Applied>,
+    pub(crate) watermark: Arc<Watermark>,
+    pub(crate) contact: Arc<LeaderContact>,
+    pub(crate) peers: Peers,
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) limits: Limits,
+    pub(crate) timings: Timings,
+}
+
+impl Proposer {
+    /// Has the leader, whichever replica it is, put these commands into one entry. A call that may have reached the
+    /// leader is never repeated.
+    pub(crate) async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
+        let gated = self.gated(&commands, deadline).await?;
+        let mut proposed = self.propose_ungated(gated.remove_from(Arc::new(commands)), deadline).await?;
+        gated.insert_into(&mut proposed.outcomes);
+        Ok(proposed)
+    }
+
+    /// The same, but only if this replica leads.
+    pub(crate) async fn propose_here(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        let bytes = self.encode(&commands)?.len();
+        self.propose_encoded(Arc::new(commands), bytes, deadline).await
+    }
+
+    /// The same for commands whose encoding is `bytes` long.
+    pub(crate) async fn propose_encoded(
+        &self,
+        commands: Arc<Vec<Command>>,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        if self.lifecycle.is_stopping() {
+            return Err(ProposeError::Stopping);
+        }
+        if self.leadership.term().is_none() || self.leadership.is_transferring() {
+            return Err(ProposeError::NotLeader { leader: self.members.other_leader().map(|(node, _)| node) });
+        }
+        self.watermark.admit(&commands)?;
+        let gated = GatedCommands::new(&commands, self.applied.borrow().rules);
+        let mut proposed = self.group_commit.propose(gated.remove_from(commands), bytes, deadline).await?;
+        gated.insert_into(&mut proposed.outcomes);
+        Ok(proposed)
+    }
+
+    /// The commands that the rules in force do not have yet. A replica that is behind may not know the rules in force,
+    /// so it catches up before it refuses a command.
+    async fn gated(&self, commands: &[Command], deadline: Instant) -> Result<GatedCommands, ProposeError> {
+        let gated = || GatedCommands::new(commands, self.applied.borrow().rules);
+        if gated().is_empty() {
+            return Ok(GatedCommands::default());
+        }
+        self.reads.wait(deadline).await.map_err(|error| match error {
+            ReadError::Deadline { why } => ProposeError::Deadline { why },
+            ReadError::NotReady { why } => ProposeError::NotReady { why },
+            ReadError::Stopping => ProposeError::Stopping,
+        })?;
+        Ok(gated())
+    }
+
+    async fn propose_ungated(&self, commands: Arc<Vec<Command>>, deadline: Instant) -> Result<Proposed, ProposeError> {
+        let encoded = self.encode(&commands)?;
+        // A replica that finds no leader for longer than elections take may be cut off. Its client then asks another one.
+        let pauses_end = deadline.min(Instant::now() + self.timings.election_max * 4);
+        // The leader that the last replica asked has named.
+        let mut hint = None;
+        loop {
+            let (node, member) = match self.propose_encoded(commands.clone(), encoded.len(), deadline).await {
+                Err(ProposeError::NotLeader { leader }) => {
+                    let named = leader.or(hint.take()).filter(|node| *node != self.node);
+                    let named = named.and_then(|node| Some((node, self.members.get(node)?)));
+                    let Some(leader) = named.or_else(|| self.members.other_leader()) else {
+                        self.pause(pauses_end, "no leader is known").await?;
+                        continue;
+                    };
+                    leader
+                }
+                done => return done,
+            };
+            match self.forward(node, &member, encoded.clone(), deadline).await {
+                Err(ProposeError::NotLeader { leader }) => {
+                    // A replica that names itself has been elected and is not ready to lead yet.
+                    hint = leader.filter(|leader| *leader != node);
+                    self.pause(pauses_end, "the replica asked does not lead").await?;
+                }
+                Err(ProposeError::Stopping) => self.pause(pauses_end, "the leader is stopping").await?,
+                Err(ProposeError::NotReady { why }) => self.pause(pauses_end, &why).await?,
+                done => return done,
+            }
+        }
+    }
+
+    /// Encodes commands, and refuses those that do not fit into one entry.
+    fn encode(&self, commands: &[Command]) -> Result<Vec<u8>, ProposeError> {
+        let limits = &self.limits;
+        let too_large = |unit, size, max| Err(ProposeError::TooLarge { unit, size, max });
+        if commands.len() > limits.entry_commands {
+            return too_large("commands", commands.len(), limits.entry_commands);
+        }
+        match codec::encode(Kind::PeerRequest, commands) {
+            Ok(encoded) if encoded.len() > limits.entry_bytes => too_large("bytes", encoded.len(), limits.entry_bytes),
+            Ok(encoded) => Ok(encoded),
+            Err(_longer_than_any_value) => too_large("bytes", usize::MAX, limits.entry_bytes),
+        }
+    }
+
+    async fn pause(&self, deadline: Instant, why: &str) -> Result<(), ProposeError> {
+        let has_time = pause_before_retry(self.timings.heartbeat, deadline).await;
+        if has_time { Ok(()) } else { Err(ProposeError::Deadline { why: why.to_owned() }) }
+    }
+
+    /// Forwards commands to the leader. The deadline is sent as a time of the leader's own clock, so the leader refuses
+    /// commands that were on their way for too long.
+    async fn forward(
+        &self,
+        node: NodeId,
+        member: &Member,
+        commands: Vec<u8>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        use pb::propose_response::Result as Answer;
+        let not_ready = |why: String| ProposeError::NotReady { why };
+        let client = self.peers.messages(&member.address);
+        let mut client = client.map_err(|status| not_ready(status.to_string()))?;
+        let leader_time = self.contact.leader_time();
+        let leader_time = leader_time.ok_or_else(|| not_ready("the leader's clock is not known yet".to_owned()))?;
+        let request = pb::ProposeRequest {
+            route: Some(self.peers.route(node)),
+            commands: commands.into(),
+            term: leader_time.term,
+            deadline_ms: leader_time.at(deadline),
+        };
+        // The leader keeps the deadline itself. Its answer needs a moment more.
+        let timeout = deadline + self.timings.heartbeat / 4;
+        let unknown = |why: String| ProposeError::Unknown { why };
+        let answer = match tokio::time::timeout_at(timeout.into(), client.propose(in_current_trace(request))).await {
+            Ok(Ok(answer)) => answer.into_inner(),
+            Ok(Err(status)) => {
+                return Err(match CallError::of(&status) {
+                    CallError::NotDone(why) => not_ready(why),
+                    CallError::Unknown(why) => unknown(why),
+                });
+            }
+            Err(_) => return Err(unknown("the leader did not answer before the deadline".to_owned())),
+        };
+        match answer.result {
+            Some(Answer::Applied(applied)) => {
+                let outcomes = codec::decode(Kind::Outcomes, &applied.outcomes);
+                let outcomes = outcomes.map_err(|error| unknown(error.to_string()))?;
+                Ok(Proposed { index: applied.index, term: applied.term, outcomes })
+            }
+            Some(Answer::Refused(refused)) => Err(refusal::propose_error_of(refused)),
+            None => Err(unknown("the leader's answer is empty".to_owned())),
+        }
+    }
+}

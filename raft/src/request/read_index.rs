@@ -1,0 +1,132 @@
+//! Read indexes, which make a read linearizable on any replica.
+//!
+//! The leader's commit index becomes a read index once a quorum confirms, after the reader asked, that the leader still
+//! leads. The reader waits until its own replica has applied that index. All readers that wait at the same time share
+//! one round.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_api::raft::v1 as pb;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::election::Leadership;
+use crate::error::ReadError;
+use crate::network::members::Members;
+use crate::network::{CallError, Peers};
+use crate::storage::applied::Applied;
+use crate::time::deadline::{millis, pause_before_retry};
+use crate::types::Raft;
+
+/// Where readers ask for a read index.
+#[derive(Debug)]
+pub(crate) struct ReadIndex {
+    queue: mpsc::UnboundedSender<Reader>,
+    applied: watch::Receiver<Applied>,
+    heartbeat: Duration,
+}
+
+/// The read index, or why the round failed.
+type Answer = Result<u64, String>;
+
+struct Reader {
+    reply: oneshot::Sender<Answer>,
+}
+
+impl ReadIndex {
+    /// The second value is the task that holds the rounds. The caller spawns it.
+    pub(crate) fn new(
+        rounds: Rounds,
+        applied: watch::Receiver<Applied>,
+    ) -> (ReadIndex, impl Future<Output = ()> + Send) {
+        let (queue, incoming) = mpsc::unbounded_channel();
+        let heartbeat = rounds.heartbeat;
+        (ReadIndex { queue, applied, heartbeat }, rounds.run(incoming))
+    }
+
+    /// Waits until the ledger here has all that was committed before the call.
+    pub(crate) async fn wait(&self, deadline: Instant) -> Result<(), ReadError> {
+        let index = self.confirm(deadline).await?;
+        let mut applied = self.applied.clone();
+        let reached = applied.wait_for(|applied| applied.index() >= Some(index));
+        if matches!(tokio::time::timeout_at(deadline.into(), reached).await, Ok(Ok(_))) {
+            return Ok(());
+        }
+        Err(ReadError::Deadline { why: format!("entry {index} is not applied here yet") })
+    }
+
+    /// A read index that is confirmed after the call. A round that fails is repeated until the deadline.
+    pub(crate) async fn confirm(&self, deadline: Instant) -> Result<u64, ReadError> {
+        let mut why = "no round was completed".to_owned();
+        loop {
+            let (reply, answer) = oneshot::channel();
+            self.queue.send(Reader { reply }).map_err(|_| ReadError::Stopping)?;
+            match tokio::time::timeout_at(deadline.into(), answer).await {
+                Ok(Ok(Ok(index))) => return Ok(index),
+                Ok(Ok(Err(reason))) => why = reason,
+                Ok(Err(_)) => return Err(ReadError::Stopping),
+                Err(_) => return Err(ReadError::Deadline { why }),
+            }
+            if !pause_before_retry(self.heartbeat, deadline).await {
+                return Err(ReadError::Deadline { why });
+            }
+        }
+    }
+}
+
+/// Holds the rounds: as leader by asking a quorum, else by asking the leader.
+pub(crate) struct Rounds {
+    pub(crate) raft: Raft,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) members: Members,
+    pub(crate) peers: Peers,
+    pub(crate) heartbeat: Duration,
+}
+
+impl Rounds {
+    /// A round answers all readers that asked before it began, and none that ask later. A later reader may have to see
+    /// entries that were committed after this round's index was read.
+    async fn run(self, mut incoming: mpsc::UnboundedReceiver<Reader>) {
+        while let Some(first) = incoming.recv().await {
+            let mut readers = vec![first];
+            while let Ok(reader) = incoming.try_recv() {
+                readers.push(reader);
+            }
+            let answer = self.hold().await;
+            for reader in readers {
+                // A reader whose deadline has passed is gone.
+                drop(reader.reply.send(answer.clone()));
+            }
+        }
+    }
+
+    async fn hold(&self) -> Answer {
+        if self.leadership.term().is_none() {
+            return self.ask_leader().await;
+        }
+        if self.leadership.is_transferring() {
+            return Err("leadership is being transferred".to_owned());
+        }
+        let (index, _) = self.raft.get_read_log_id().await.map_err(|error| error.to_string())?;
+        Ok(index.map_or(0, |id| id.index))
+    }
+
+    async fn ask_leader(&self) -> Answer {
+        use pb::read_index_response::Result as Response;
+        let (node, member) = self.members.other_leader().ok_or("no leader is known")?;
+        let mut client = self.peers.messages(&member.address).map_err(|status| status.to_string())?;
+        // This is enough for one round. A reader that has time left asks again.
+        let timeout = self.heartbeat * 2;
+        let request = pb::ReadIndexRequest { route: Some(self.peers.route(node)), timeout_ms: millis(timeout) };
+        let response = match tokio::time::timeout(timeout * 2, client.read_index(request)).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) => return Err(CallError::of(&status).into_text()),
+            Err(_) => return Err("the leader did not answer".to_owned()),
+        };
+        match response.result {
+            Some(Response::Index(index)) => Ok(index),
+            Some(Response::Refused(refused)) => Err(refused.message),
+            None => Err("the leader's answer is empty".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Proposes an entry when something in the ledger falls due, though no client proposes anything.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::{Store, TIME_STEP_MAX};
+use tokio::sync::watch;
+
+use super::group_commit::GroupCommit;
+use crate::config::Timings;
+use crate::election::Leadership;
+use crate::storage::applied::Applied;
+use crate::storage::disk::Watermark;
+
+/// The least time between two attempts to apply what is due. An entry may not do it at once, because the leader's clock
+/// may be a little behind the ledger's.
+const RETRY: Duration = Duration::from_millis(10);
+/// The most time between two looks at the clock, because the wall clock may be set.
+const LOOK_AGAIN: Duration = Duration::from_mins(1);
+
+/// Proposes empty entries while this replica leads, whenever something in the ledger is due.
+pub(crate) struct Timers {
+    pub(crate) store: Arc<Store>,
+    pub(crate) applied: watch::Receiver<Applied>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) watermark: Arc<Watermark>,
+    pub(crate) group_commit: Arc<GroupCommit>,
+    pub(crate) timings: Timings,
+}
+
+impl Timers {
+    pub(crate) async fn run(mut self) {
+        let mut term = self.leadership.subscribe();
+        loop {
+            if term.wait_for(Option::is_some).await.is_err() {
+                return;
+            }
+            self.applied.mark_unchanged();
+            let (due, time) = self.store.read(|ledger| (ledger.next_deadline(), ledger.tables().clock().time));
+            // The time of an idle ledger has to go on, too. Otherwise the next entry would find it further behind than
+            // one entry can move it.
+            let tick = (time > 0).then(|| time.saturating_add(TIME_STEP_MAX / 2));
+            let due = due.into_iter().chain(tick).min();
+            let wait = due.map(|due| Duration::from_millis(due.saturating_sub(self.applied.borrow().now())));
+            let has_room = self.watermark.admit(&[]).is_ok();
+            if wait == Some(Duration::ZERO) && has_room {
+                self.propose_empty().await;
+            }
+            let least = if has_room { RETRY } else { self.timings.housekeeping };
+            let wait = wait.unwrap_or(LOOK_AGAIN).clamp(least, LOOK_AGAIN.max(least));
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                changed = self.applied.changed() => if changed.is_err() { return },
+                changed = term.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    async fn propose_empty(&self) {
+        if self.leadership.is_transferring() {
+            return;
+        }
+        let deadline = Instant::now() + self.timings.election_max;
+        if let Err(error) = self.group_commit.propose(Arc::default(), 0, deadline).await {
+            tracing::warn!(%error, "expired deadlines could not be applied; retrying");
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! The ledger as openraft uses it: it applies entries, and a snapshot replaces it.
+
+#![allow(clippy::result_large_err, reason = "openraft's errors are returned as it wants them")]
+
+pub(crate) mod store_writer;
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use holdfast_statemachine::rules;
+use holdfast_statemachine::store::Options;
+use holdfast_statemachine::{self as ledger, Millis, Store};
+use openraft::storage::RaftStateMachine;
+use openraft::{EntryPayload, OptionalSend, Snapshot, StorageIOError};
+use tokio::sync::watch;
+
+use crate::divergence::{Checkpoints, Marks};
+use crate::error::Error;
+use crate::snapshot::{SnapshotBuilder, SnapshotDir};
+use crate::storage::applied::{Applied, Position};
+use crate::telemetry::Telemetry;
+use crate::types::{
+    Entry, LogId, Proposal, Reply, SnapshotFile, SnapshotMeta, StorageError, StoredMembership, TypeConfig,
+};
+
+/// The ledger as openraft uses it.
+#[derive(Debug)]
+pub struct StateMachine {
+    store: Arc<Store>,
+    snapshots: Arc<SnapshotDir>,
+    /// Never contended, because openraft waits for each call.
+    applier: Arc<Mutex<Applier>>,
+}
+
+/// Applies entries, and tells others how far it has come.
+#[derive(Debug)]
+struct Applier {
+    store: Arc<Store>,
+    position: Position,
+    /// See [`Applied::stamped`].
+    stamped: Option<(Millis, Instant)>,
+    applied: watch::Sender<Applied>,
+    checkpoints: Arc<Checkpoints>,
+    marks: Arc<Marks>,
+    telemetry: Arc<Telemetry>,
+}
+
+impl StateMachine {
+    /// `store` has applied at least what the newest snapshot holds.
+    pub(crate) fn new(store: Arc<Store>, snapshots: Arc<SnapshotDir>) -> Result<StateMachine, Error> {
+        let position = Position::decode(store.position().as_deref())?;
+        let clock = store.read(|ledger| ledger.tables().clock());
+        let (revision, rules) = (clock.revision, clock.rules);
+        let reached = Applied { log_id: position.applied, revision, rules, time: None, stamped: None };
+        let applier = Applier {
+            store: store.clone(),
+            position,
+            stamped: None,
+            applied: watch::Sender::new(reached),
+            checkpoints: Arc::default(),
+            marks: Arc::default(),
+            telemetry: Arc::default(),
+        };
+        Ok(StateMachine { store, snapshots, applier: Arc::new(Mutex::new(applier)) })
+    }
+
+    /// Opens a store and snapshots in these directories.
+    pub fn open(ledger: &Path, snapshots: &Path) -> Result<StateMachine, Error> {
+        let opened = Store::open(ledger, Options::default()).map_err(|error| Error::Store(error.to_string()))?;
+        StateMachine::new(Arc::new(opened.store), Arc::new(SnapshotDir::open(snapshots, 1)?))
+    }
+
+    /// How far the ledger has applied the log, whenever that changes.
+    pub(crate) fn applied(&self) -> watch::Receiver<Applied> {
+        self.applier().applied.subscribe()
+    }
+
+    /// The digests of the ledger at some entries since the start.
+    pub(crate) fn checkpoints(&self) -> Arc<Checkpoints> {
+        self.applier().checkpoints.clone()
+    }
+
+    /// What it reports to. The other parts of its replica report to the same.
+    pub(crate) fn telemetry(&self) -> Arc<Telemetry> {
+        self.applier().telemetry.clone()
+    }
+
+    /// The rows at the latest mark in the log.
+    pub(crate) fn marks(&self) -> Arc<Marks> {
+        self.applier().marks.clone()
+    }
+
+    fn applier(&self) -> MutexGuard<'_, Applier> {
+        lock(&self.applier)
+    }
+}
+
+fn lock(applier: &Mutex<Applier>) -> MutexGuard<'_, Applier> {
+    // Using the applier after a panic is safe, because the store then refuses all writes.
+    applier.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Applier {
+    fn apply_entry(&mut self, entry: Entry) -> Result<Reply, StorageError> {
+        let id = entry.log_id;
+        self.position.applied = Some(id);
+        let reply = self.apply_payload(id, entry.payload)?;
+        self.checkpoints.applied(id.index, self.store.digest(), self.store.kind_digests());
+        Ok(reply)
+    }
+
+    fn apply_payload(&mut self, id: LogId, payload: EntryPayload<TypeConfig>) -> Result<Reply, StorageError> {
+        match payload {
+            // Each leader begins its term with one.
+            EntryPayload::Blank => {
+                self.telemetry.metrics.leader_changes.inc();
+                self.advance(id)
+            }
+            EntryPayload::Membership(membership) => {
+                tracing::info!(index = id.index, ?membership, "the members changed");
+                self.position.membership = StoredMembership::new(Some(id), membership);
+                let reply = self.advance(id)?;
+                // A replica that is removed while it is down notices that only if its store says that it was a member.
+                self.store.flush().map_err(|error| StorageIOError::apply(id, &error))?;
+                Ok(reply)
+            }
+            EntryPayload::Normal(proposal) if proposal.is_mark() => {
+                let reply = self.advance(id)?;
+                self.marks.applied(id.index, self.store.begin_snapshot());
+                Ok(reply)
+            }
+            EntryPayload::Normal(proposal) => self.apply_proposal(id, &proposal),
+        }
+    }
+
+    fn encoded_position(&self) -> Result<Vec<u8>, StorageError> {
+        self.position.encode().map_err(|error| StorageIOError::write_state_machine(&error).into())
+    }
+
+    /// Moves the position past an entry that changes no row.
+    fn advance(&self, id: LogId) -> Result<Reply, StorageError> {
+        let position = self.encoded_position()?;
+        self.store.advance(&position).map_err(|error| StorageIOError::apply(id, &error))?;
+        Ok(Reply::default())
+    }
+
+    fn apply_proposal(&mut self, id: LogId, proposal: &Proposal) -> Result<Reply, StorageError> {
+        let (index, term) = (id.index, id.leader_id.term);
+        self.telemetry.traced.record(index, "commit", None);
+        let began = Instant::now();
+        let decoded = proposal.decode();
+        let (proposed_at, commands) =
+            decoded.map_err(|error| StorageIOError::apply(id, &Error::entry(index, error)))?;
+        if let Some(found) = rules::beyond(term, &commands) {
+            return Err(StorageIOError::apply(id, &Error::entry_beyond(index, found)).into());
+        }
+        let entry = ledger::Entry { index, term, proposed_at, commands };
+        let position = self.encoded_position()?;
+        let applied = self.store.apply(&entry, &position).map_err(|error| StorageIOError::apply(id, &error))?;
+        self.telemetry.metrics.applied(&applied, began.elapsed());
+        self.telemetry.traced.record(index, "apply", Some(began));
+        for change in &applied.changes {
+            let (revision, cause, event) = (change.revision, &change.cause, &change.event);
+            tracing::debug!(index = id.index, revision, ?cause, ?event, "changed");
+        }
+        let clock = self.store.read(|ledger| ledger.tables().clock());
+        self.stamped = Some((clock.time, began));
+        Ok(Reply { outcomes: applied.outcomes, revision: clock.revision })
+    }
+
+    /// Tells those who wait how far the ledger has come.
+    fn announce(&self) {
+        let clock = self.store.read(|ledger| ledger.tables().clock());
+        let time = (clock.time > 0).then(|| (clock.time, Instant::now()));
+        let (revision, rules, stamped) = (clock.revision, clock.rules, self.stamped);
+        self.applied.send_replace(Applied { log_id: self.position.applied, revision, rules, time, stamped });
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+        let applier = self.applier();
+        Ok((applier.position.applied, applier.position.membership.clone()))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        let applier = self.applier.clone();
+        // A large entry would block the runtime's other tasks for too long.
+        let working = tokio::task::spawn_blocking(move || {
+            let mut applier = lock(&applier);
+            let replies = entries.into_iter().map(|entry| applier.apply_entry(entry)).collect::<Result<Vec<_>, _>>()?;
+            applier.announce();
+            Ok(replies)
+        });
+        working.await.map_err(|panicked| StorageIOError::write_state_machine(&panicked))?
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder { store: self.store.clone(), snapshots: self.snapshots.clone(), telemetry: self.telemetry() }
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
+        Ok(Box::new(self.snapshots.new_part()))
+    }
+
+    /// Replaces the ledger by a snapshot whose file is synced and has its final name already.
+    ///
+    /// openraft 0.9.25 orders this call and purges the log up to the snapshot without waiting for it
+    /// (`FollowingHandler::install_full_snapshot`). A replica that ends in between needs the file at its next start.
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<SnapshotFile>) -> Result<(), StorageError> {
+        let failed = |error: Error| StorageIOError::write_snapshot(Some(meta.signature()), &error);
+        let (store, path, began) = (self.store.clone(), snapshot.path.clone(), Instant::now());
+        let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
+        let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;
+        installed.map_err(|error| failed(Error::store("the leader's snapshot", error)))?;
+        let mut applier = self.applier();
+        applier.telemetry.metrics.snapshot_install.observe(began.elapsed().as_secs_f64());
+        applier.position = Position::decode(self.store.position().as_deref()).map_err(failed)?;
+        tracing::info!(index = applier.position.applied.map(|id| id.index), "the ledger was replaced by a snapshot");
+        applier.announce();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+        Ok(self.snapshots.newest().map(|(meta, file)| Snapshot { meta, snapshot: Box::new(file) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_entry_with_a_time_is_compared_with_the_clock() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut machine = StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots")).expect("opens");
+        let entry = |index, payload| Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload };
+        let (applied, timed) = (machine.applied(), Proposal::encode(1_000, &[]).expect("encodes"));
+        machine.apply([entry(1, EntryPayload::Normal(timed))]).await.expect("applies");
+        let stamped = applied.borrow().stamped.expect("it has a time");
+        let untimed = [entry(2, EntryPayload::Blank), entry(3, EntryPayload::Normal(Proposal::mark()))];
+        machine.apply(untimed).await.expect("applies");
+        assert_eq!(applied.borrow().stamped, Some(stamped));
+    }
+}

@@ -1,0 +1,28 @@
+//! Has the ledger's store write what was applied, beside the entries that follow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_statemachine::Store;
+use tokio::sync::watch;
+
+use crate::lifecycle::Lifecycle;
+use crate::storage::applied::Applied;
+
+/// The entries of this time become one batch. A replica that is killed meanwhile applies them again from its log.
+const GATHERING: Duration = Duration::from_millis(50);
+
+/// Writes after every change of `applied`. A write that fails is a failure of the replica.
+pub(crate) async fn run(store: Arc<Store>, mut applied: watch::Receiver<Applied>, lifecycle: Lifecycle) {
+    while applied.changed().await.is_ok() {
+        tokio::time::sleep(GATHERING).await;
+        applied.mark_unchanged();
+        let store = store.clone();
+        let why = match tokio::task::spawn_blocking(move || store.flush()).await {
+            Ok(Ok(())) => continue,
+            Ok(Err(error)) => error.to_string(),
+            Err(panicked) => panicked.to_string(),
+        };
+        return lifecycle.fail_to_write("the ledger's store", &why);
+    }
+}

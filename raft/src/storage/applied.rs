@@ -1,0 +1,76 @@
+//! How far the ledger has applied the log.
+
+use std::time::Instant;
+
+use holdfast_statemachine::codec::{self, CodecError, Kind};
+use holdfast_statemachine::rules::Rules;
+use holdfast_statemachine::store::Meta;
+use holdfast_statemachine::{Millis, Revision};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::time::leader_clock::{trusted, wall_clock};
+use crate::types::{LogId, StoredMembership};
+
+/// The position in the log that the ledger's store keeps with each entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// The last entry applied.
+    pub(crate) applied: Option<LogId>,
+    /// The membership in force there.
+    pub(crate) membership: StoredMembership,
+}
+
+impl Position {
+    /// An empty store has no bytes, and its position is the default one.
+    pub(crate) fn decode(bytes: Option<&[u8]>) -> Result<Position, Error> {
+        let Some(bytes) = bytes else { return Ok(Position::default()) };
+        codec::decode(Kind::Position, bytes).map_err(|error| match error {
+            newer if newer.is_newer() => {
+                Error::NewerFormat { place: "the ledger's position".to_owned(), source: newer }
+            }
+            error => Error::Store(error.to_string()),
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        codec::encode(Kind::Position, self)
+    }
+}
+
+/// The log index at which a store's record was written. The digest and the history in that record are those of this
+/// index.
+pub fn applied_index(meta: &Meta) -> Option<u64> {
+    Position::decode(meta.position.as_deref()).ok()?.applied.map(|id| id.index)
+}
+
+/// How far the ledger has applied the log, for those who wait for an entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Applied {
+    /// The last entry applied.
+    pub(crate) log_id: Option<LogId>,
+    /// The ledger's revision there.
+    pub(crate) revision: Revision,
+    /// The rules in force there.
+    pub(crate) rules: Rules,
+    /// The ledger's time there, and when the entry was applied here. `None` until an entry was applied since the start.
+    pub(crate) time: Option<(Millis, Instant)>,
+    /// The same for the last entry on which a leader stamped its time. Other entries say nothing about clocks.
+    pub(crate) stamped: Option<(Millis, Instant)>,
+}
+
+impl Applied {
+    /// About the time that this replica would stamp on an entry if it led. The ledger's time goes on with the monotonic
+    /// clock since the last entry, and it is never behind the wall clock.
+    pub(crate) fn now(&self) -> Millis {
+        let ledger = self.time.map_or(0, |(time, since)| {
+            time.saturating_add(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))
+        });
+        trusted(wall_clock(), ledger)
+    }
+
+    /// The index of the last entry applied.
+    pub(crate) fn index(&self) -> Option<u64> {
+        self.log_id.map(|id| id.index)
+    }
+}

@@ -1,0 +1,24 @@
+//! The small files of a replica's data directory. `docs/formats.md` lists all of them, byte by byte.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `durable` | replaces a file so that a crash leaves the old one or the new one |
+//! | `identity` | the file `identity`: who this replica is |
+//! | `group` | the file `group`: which group it belongs to |
+//! | `former` | the file `former`: the members of the groups from which it was restored |
+//! | `lock` | the file `lock`: keeps other processes out |
+//! | `marker` | the files `diverged`, `removed`, `superseded` and `restoring`: why this replica must not start |
+
+mod durable;
+mod former;
+mod group;
+mod identity;
+mod lock;
+mod marker;
+
+pub(crate) use durable::{replace_file, sync_parent};
+pub(crate) use former::Former;
+pub(crate) use group::ClusterRecord;
+pub(crate) use identity::Identity;
+pub(crate) use lock::DirLock;
+pub(crate) use marker::{Marker, refuse_half_restored};

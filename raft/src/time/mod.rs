@@ -1,0 +1,5 @@
+//! Deadlines, the leader lease, and the timestamps of log entries.
+
+pub(crate) mod deadline;
+pub(crate) mod leader_clock;
+pub(crate) mod leader_lease;
