@@ -5,15 +5,15 @@
 //!
 //! | folder | is |
 //! |---|---|
-//! | [`objects`] | the kinds that are read and written |
-//! | [`reasons`] | the words by which programs recognise what people are told |
+//! | [`objects`] | the kinds that are read and written, their keys, and validation errors |
+//! | `diagnostics` | condition and Event reasons, the status report, metrics, traces |
+//! | [`ledger`] | the ledger's interface |
 //! | [`crds`] | the definitions of the kinds that Holdfast writes |
 //! | [`translate`] | object → command, pure |
 //! | [`manifests`] | files of objects |
 //! | [`status`] | ledger → object, pure |
 //! | `requests` | deadlines, backoff and budgets of requests |
 //! | `watch` | API server → cache and work queues |
-//! | [`pods`] | what a Pod asks for when its Node starts it |
 //! | [`gateway`] | which Pods each Egress selects, and what agents have realised |
 //! | `events` | Events about objects |
 //! | `reconcile` | objects → ledger |
@@ -25,40 +25,26 @@
 
 mod antrea;
 pub mod crds;
+mod diagnostics;
 mod events;
-mod failures;
-mod feedback;
 pub mod gateway;
 #[cfg(test)]
 mod in_memory;
-pub mod key;
-pub mod lane;
 pub mod ledger;
 pub mod manifests;
-pub mod metrics;
 mod mirror;
-mod object_ref;
 pub mod objects;
-pub mod pods;
 pub mod preflight;
-mod problem;
-pub mod reasons;
 mod reconcile;
-mod reminders;
-pub mod report;
 mod requests;
-mod rest;
 pub mod session;
-mod spelling;
-mod static_pod;
 pub mod status;
-mod term_ledger;
-pub mod text;
 pub mod tokens;
-pub mod trace;
 pub mod translate;
-mod unlisted;
 mod watch;
 
-pub use problem::{FieldProblem, Place, Problem};
+pub use diagnostics::{metrics, reasons, report, trace};
+pub use objects::problem::{FieldProblem, Place, Problem};
+pub use objects::{key, lane, text};
 pub use requests::cause;
+pub use watch::pods;

@@ -13,10 +13,10 @@ use holdfast_statemachine::row::Holder;
 use super::entries::{Entry, OrdinalId};
 use super::holdings::Held;
 use super::shared_list::{Ownership, SharedList};
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::objects::Object;
-use crate::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::watch::Cache;
 
 /// What is known of one version of a pool.

@@ -7,7 +7,7 @@ use holdfast_statemachine::row::{Holder, PoolRow};
 use holdfast_statemachine::{Ledger, Name, PoolId};
 
 use super::entries::OrdinalId;
-use crate::key::Key;
+use crate::objects::key::Key;
 
 /// An address that the ledger holds for an ordinal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::pool_view::PoolView;
-use crate::key::Key;
+use crate::diagnostics::report::Report;
+use crate::ledger::term_ledger::TermLedger;
 use crate::ledger::{Ledger, Unproposed};
 use crate::mirror::Next;
-use crate::report::Report;
-use crate::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::translate;
 use crate::watch::Cache;
 

@@ -14,10 +14,10 @@ use super::entries::{Entry, OrdinalId, read};
 use super::holdings::{Held, holdings};
 use super::merge::{Merged, merge};
 use super::shared_list::{Missing, Ownership, SharedList};
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::status::STATUS_MAX;
-use crate::term_ledger::TermLedger;
 use crate::translate::{Accepted, translate_over};
 use crate::watch::{Cache, Live};
 

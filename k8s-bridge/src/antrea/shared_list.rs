@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::entries::{Entry, OrdinalId};
 use super::holdings::Held;
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::status::listed_items;
 use crate::watch::is_newer;
 

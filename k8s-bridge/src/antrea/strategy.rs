@@ -12,15 +12,15 @@ use tracing::warn;
 use super::observe::observe;
 use super::pool_view::{Lacking, PoolView};
 use super::shared_list::SharedList;
+use crate::diagnostics::reasons::EventReason;
 use crate::events::Event;
-use crate::key::Key;
+use crate::events::unlisted::{Change, Lack};
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Failure, Next, Pass, Strategy, put_status};
 use crate::objects::Kind;
-use crate::reasons::EventReason;
+use crate::objects::key::Key;
 use crate::status::{Awaited, json_bytes};
-use crate::term_ledger::TermLedger;
-use crate::unlisted::{Change, Lack};
 use crate::watch::Live;
 
 /// How often the list is written in one pass if others write it meanwhile.

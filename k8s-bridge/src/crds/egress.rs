@@ -7,7 +7,7 @@ use super::definition::{Names, cluster_scoped};
 use super::schema::{
     address, age, array, conditions, described, holdfast, long, object, of_condition, rule, selector, text, wide,
 };
-use crate::reasons::ConditionType;
+use crate::diagnostics::reasons::ConditionType;
 
 fn spec() -> Value {
     let applied_to = object(&[], json!({"podSelector": selector(), "namespaceSelector": selector()}));

@@ -20,8 +20,8 @@ mod schema;
 use serde_json::Value;
 
 use crate::objects::Kind;
-use crate::problem::Problem;
-use crate::text::to_yaml;
+use crate::objects::problem::Problem;
+use crate::objects::text::to_yaml;
 
 pub use bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, EGRESS_ITEMS_MAX, RANGES_MAX};
 pub use definition::{LABEL, STANDALONE};

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, RANGES_MAX};
-use crate::reasons::ConditionType;
+use crate::diagnostics::reasons::ConditionType;
 
 /// What the values of labels match.
 const LABEL_VALUE: &str = "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$";

@@ -3,8 +3,8 @@
 use holdfast_statemachine::Name;
 use jiff::Timestamp;
 
-use crate::key::Key;
-use crate::reasons::{EventReason, Urgency};
+use crate::diagnostics::reasons::{EventReason, Urgency};
+use crate::objects::key::Key;
 
 /// What the bridge says about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]

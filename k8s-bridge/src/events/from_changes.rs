@@ -10,9 +10,9 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{self as statemachine, Change, Name, PoolId, Range, Waiting, address};
 
 use super::event::Event;
-use crate::key::Key;
+use crate::diagnostics::reasons::EventReason;
 use crate::objects::Kind;
-use crate::reasons::EventReason;
+use crate::objects::key::Key;
 
 /// The most blocks that one line names.
 const BLOCKS_MAX: usize = 8;

@@ -5,15 +5,21 @@
 //! - `writer`: writes Events to the API server, the most urgent first.
 //! - `series`: remembers the Events of the last minutes, so that a repetition is counted and not written anew.
 //! - `repetition`: the times at which people are told again of what lasts.
+//! - `unlisted`: in mode `antrea`, reserved addresses that an IPPool's status does not list yet.
+//! - `feedback`: the one handle through which reconcilers report, to Events, conditions and `holdfast status`.
+//! - `reminders`: emits an Event again while its cause lasts.
 //! - `from_changes`: says what the changes of one entry mean to people.
 
 mod event;
+pub(crate) mod feedback;
 mod from_changes;
 mod recorder;
+pub(crate) mod reminders;
 mod repetition;
 mod series;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unlisted;
 mod writer;
 
 pub use event::Event;

@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 use tracing::{debug, info};
 
 use super::event::Event;
-use crate::reasons::Urgency;
-use crate::report::Report;
+use crate::diagnostics::reasons::Urgency;
+use crate::diagnostics::report::Report;
 
 /// The most Events of one urgency that wait to be written. At the writer's rate that is less than a minute's worth.
 const WAITING_MAX: usize = 1_024;

@@ -6,8 +6,8 @@ use holdfast_statemachine::Name;
 use jiff::{SignedDuration, Timestamp};
 
 use super::event::Event;
-use crate::key::Key;
-use crate::reasons::EventReason;
+use crate::diagnostics::reasons::EventReason;
+use crate::objects::key::Key;
 
 /// An Event that is repeated within this time is counted. After it, a new one is written.
 const SPAN: SignedDuration = SignedDuration::from_mins(6);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::{Event, Recorder, write};
+use crate::diagnostics::reasons::EventReason;
+use crate::diagnostics::report::Report;
 use crate::in_memory::{Api, Made};
-use crate::key::Key;
 use crate::objects::Kind;
-use crate::reasons::EventReason;
-use crate::report::Report;
+use crate::objects::key::Key;
 use crate::watch::Objects;
 
 fn event(reason: EventReason, note: &str) -> Event {

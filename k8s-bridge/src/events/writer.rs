@@ -18,11 +18,11 @@ use tracing::debug;
 use super::event::Event;
 use super::recorder::Unwritten;
 use super::series::{Identity, Series, Written};
+use crate::diagnostics::reasons::Urgency;
+use crate::diagnostics::report::Report;
 use crate::objects::FIELD_MANAGER;
-use crate::reasons::Urgency;
-use crate::report::Report;
-use crate::requests::Budget;
-use crate::static_pod;
+use crate::objects::static_pod;
+use crate::requests::RateLimit;
 use crate::watch::Objects;
 
 /// The reporting controller of the Events.
@@ -69,9 +69,9 @@ struct Writer {
     objects: Arc<Objects>,
     report: Arc<Report>,
     series: Series,
-    budget: Budget,
+    budget: RateLimit,
     /// What people may know takes at most half of the rate, and nothing of the burst.
-    budget_of_known: Budget,
+    budget_of_known: RateLimit,
     instance: String,
 }
 
@@ -79,7 +79,7 @@ impl Writer {
     fn new(objects: Arc<Objects>, report: Arc<Report>) -> Writer {
         let instance = hostname::get().ok().and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
         let instance = cut(&instance.unwrap_or_else(|| "holdfast".to_owned()), INSTANCE_MAX).to_owned();
-        let (budget, budget_of_known) = (Budget::new(20, 200), Budget::new(10, 1));
+        let (budget, budget_of_known) = (RateLimit::new(20, 200), RateLimit::new(10, 1));
         Writer { objects, report, series: Series::default(), budget, budget_of_known, instance }
     }
 
@@ -162,7 +162,7 @@ impl Writer {
 }
 
 /// Waits until another request may be sent.
-async fn wait_for(budget: &Budget) {
+async fn wait_for(budget: &RateLimit) {
     sleep_until(budget.take(Instant::now())).await;
 }
 
@@ -228,9 +228,9 @@ fn cut(text: &str, most: usize) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key::Key;
+    use crate::diagnostics::reasons::EventReason;
     use crate::objects::Kind;
-    use crate::reasons::EventReason;
+    use crate::objects::key::Key;
 
     #[test]
     fn an_event_names_its_object_and_keeps_the_bounds_of_the_api() {

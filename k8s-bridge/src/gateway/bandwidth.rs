@@ -2,11 +2,11 @@
 
 use holdfast_statemachine::Ledger;
 
-use crate::rest::Rest;
+use crate::objects::opaque_fields::OpaqueFields;
 
 /// The rate of an Egress in bits a second, and its burst in bits. `None` if it has no limit, or a rate of 0.
 pub fn bandwidth(ledger: &Ledger, egress: &str) -> Option<(u64, u64)> {
-    let limit = Rest::from_text(&ledger.tables().egress_rest(&egress.into())).bandwidth?;
+    let limit = OpaqueFields::from_text(&ledger.tables().egress_rest(&egress.into())).bandwidth?;
     Some((quantity(&limit.rate).filter(|rate| *rate > 0)?, quantity(&limit.burst)?))
 }
 

@@ -22,7 +22,7 @@ pub struct GroupId {
 type Verdict = Option<Arc<[Name]>>;
 
 #[derive(Debug)]
-struct Group {
+struct LabelGroup {
     /// The UIDs of its Pods.
     pods: HashSet<Name>,
     verdict: Verdict,
@@ -33,7 +33,7 @@ struct Namespace {
     /// Its last known labels, which outlast it while it has Pods.
     labels: Option<Labels>,
     exists: bool,
-    groups: HashMap<Arc<Labels>, Group>,
+    groups: HashMap<Arc<Labels>, LabelGroup>,
 }
 
 /// Gives verdicts, and keeps each distinct one once.
@@ -81,18 +81,18 @@ impl Verdicts {
 
 /// All groups, each with the Egresses that select it.
 #[derive(Debug, Default)]
-pub struct Groups {
+pub struct LabelGroups {
     namespaces: HashMap<Name, Namespace>,
     verdicts: Verdicts,
 }
 
-impl Groups {
+impl LabelGroups {
     /// Puts a Pod into the group of its labels.
     pub fn join(&mut self, uid: Name, namespace: Name, labels: Labels) -> GroupId {
         let Namespace { labels: around, groups, .. } = self.namespaces.entry(namespace.clone()).or_default();
         let entry = groups.entry(Arc::new(labels));
         let labels = entry.key().clone();
-        let new = || Group { pods: HashSet::new(), verdict: self.verdicts.acquire(around.as_ref(), &labels) };
+        let new = || LabelGroup { pods: HashSet::new(), verdict: self.verdicts.acquire(around.as_ref(), &labels) };
         entry.or_insert_with(new).pods.insert(uid);
         GroupId { namespace, labels }
     }

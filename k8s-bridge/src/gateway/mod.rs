@@ -9,14 +9,14 @@
 //! | `cluster` | holds the Nodes' addresses and the cluster's networks |
 //! | `service_cidrs` | lists the networks of Services |
 //! | `view` | is where the bridge and the gateway of a replica meet |
-//! | `findings` | holds what the status of an Egress shows beyond the ledger |
+//! | `egress_status` | holds what the status of an Egress shows beyond the ledger |
 //! | `tracker` | feeds all of these from the watches and the ledger |
 //!
 //! The first five are pure.
 
 mod bandwidth;
 mod cluster;
-mod findings;
+mod egress_status;
 mod groups;
 mod rules;
 mod selection;
@@ -29,7 +29,7 @@ mod tests;
 
 pub use bandwidth::bandwidth;
 pub use cluster::{Cluster, ClusterNode};
-pub(crate) use findings::Findings;
+pub(crate) use egress_status::Findings;
 pub use groups::Overlaps;
 pub use rules::Rule;
 pub use selection::{PodAddress, RunningPod, Selection};

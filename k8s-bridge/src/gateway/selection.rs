@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
-use super::groups::{GroupId, Groups, Overlaps};
+use super::groups::{GroupId, LabelGroups, Overlaps};
 use super::rules::Rule;
-use crate::pods::runtime_uid;
+use crate::watch::pods::runtime_uid;
 
 /// What is known of one address of a Pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ struct Member {
 /// labels of its Pod and of that Pod's Namespace are known.
 #[derive(Debug, Default)]
 pub struct Selection {
-    groups: Groups,
+    groups: LabelGroups,
     /// By UID.
     members: HashMap<Name, Member>,
     /// The Pods whose status shows an address. A kubelet that is late may show one that has passed to another Pod.

@@ -13,17 +13,17 @@ use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
 
 use super::cluster::ClusterParts;
-use super::findings::Findings;
+use super::egress_status::Findings;
 use super::rules::Rule;
 use super::selection::{RunningPod, Selection};
 use super::service_cidrs::service_cidrs;
 use super::view::{GatewayView, Source, Update};
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::opaque_fields::OpaqueFields;
 use crate::objects::{AppliedTo, Kind, Object, ObjectMeta, Pod};
-use crate::rest::Rest;
-use crate::term_ledger::TermLedger;
 use crate::translate;
-use crate::watch::Sighting;
+use crate::watch::WatchEvent;
 
 /// The most sightings, or changes of the ledger, that are read at once. It is a page of a list.
 const BATCH: usize = 500;
@@ -58,7 +58,7 @@ impl<L: Ledger> Tracker<L> {
     }
 
     /// Works until the future is dropped, or the informers have ended.
-    pub async fn run(mut self, client: Client, mut sightings: mpsc::UnboundedReceiver<Sighting>) {
+    pub async fn run(mut self, client: Client, mut sightings: mpsc::UnboundedReceiver<WatchEvent>) {
         let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.subscribed());
         let mut services = service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would take the Services' networks away for a moment.
@@ -156,15 +156,15 @@ impl<L: Ledger> Tracker<L> {
             let tables = ledger.tables();
             tables.egresses().get(name).map(|row| (row.created.clone(), tables.egress_rest(name)))
         });
-        let recorded = row.and_then(|(created, rest)| rule(created, &Rest::from_text(&rest).applied_to));
+        let recorded = row.and_then(|(created, rest)| rule(created, &OpaqueFields::from_text(&rest).applied_to));
         let written = self.written.get(name).filter(|written| recorded.as_ref() != Some(*written)).cloned();
         let accepted = recorded.map(|recorded| Rule { is_accepted: true, ..recorded });
         self.selection.put_egress(name, accepted.into_iter().chain(written).collect());
     }
 
-    fn note(&mut self, sighting: Sighting) {
+    fn note(&mut self, sighting: WatchEvent) {
         match sighting {
-            Sighting::Version { live, labels } => match &live.object {
+            WatchEvent::Version { live, labels } => match &live.object {
                 Ok(Object::Namespace(it)) => self.selection.put_namespace(it.metadata.name.clone(), labels),
                 Ok(Object::Node(node)) => self.cluster.put_node(node),
                 Ok(Object::Pod(pod)) => self.note_pod(&live.uid, pod, labels),
@@ -176,14 +176,14 @@ impl<L: Ledger> Tracker<L> {
                 }
                 _ => {}
             },
-            Sighting::Gone { key, uid } => match key.kind {
+            WatchEvent::Gone { key, uid } => match key.kind {
                 Kind::Namespace => self.selection.delete_namespace(&key.name),
                 Kind::Node => self.cluster.delete_node(&key.name),
                 Kind::Pod => self.selection.delete_pod(&uid),
                 Kind::Egress => self.note_egress(&key.name, None),
                 Kind::IpPool | Kind::ExternalIpPool | Kind::StatefulSet => {}
             },
-            Sighting::Listed(kind) => drop(self.unlisted.remove(&kind)),
+            WatchEvent::Listed(kind) => drop(self.unlisted.remove(&kind)),
         }
     }
 

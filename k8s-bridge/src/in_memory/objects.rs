@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::watch::{Live, Watchable};
 
 /// What an informer keeps of an object.

@@ -8,7 +8,7 @@ use serde_saphyr::{Options, Spanned};
 
 use super::files::FILE_MAX;
 use super::json::Unrepeated;
-use crate::problem::{Place, Problem};
+use crate::objects::problem::{Place, Problem};
 
 /// The most nodes (scalars, sequences, mappings) of a YAML document, with its aliases expanded. Ordinary objects of
 /// [`FILE_MAX`] bytes have no more, and so many take at most some hundred MiB of memory.

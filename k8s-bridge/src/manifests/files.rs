@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::problem::Problem;
+use crate::objects::problem::Problem;
 
 /// The most that one file may hold, in bytes: some 50,000 objects.
 pub const FILE_MAX: u64 = 64 * 1024 * 1024;

@@ -4,7 +4,7 @@
 //! `apply --prune` and `dev` would delete the object that it was to declare.
 
 use crate::objects::Kind;
-use crate::spelling::nearest;
+use crate::objects::spelling::nearest;
 
 /// The API groups of the kinds that are read. Kubernetes' core has no name.
 const GROUPS: [&str; 3] = ["", "apps", "crd.antrea.io"];

@@ -24,8 +24,8 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
+use crate::objects::problem::{FieldProblem, Place, Problem, shown};
 use crate::objects::{Kind, Object, ObjectRef, reference_of};
-use crate::problem::{FieldProblem, Place, Problem, shown};
 use crate::translate;
 use schemas::Schemas;
 

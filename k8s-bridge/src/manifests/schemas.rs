@@ -11,9 +11,9 @@ use k8s_openapi::schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value};
 
 use crate::crds;
+use crate::objects::problem::{FieldProblem, Place, Problem, push_field, push_index};
+use crate::objects::spelling::nearest;
 use crate::objects::{Kind, ObjectRef, reference_as};
-use crate::problem::{FieldProblem, Place, Problem, push_field, push_index};
-use crate::spelling::nearest;
 
 /// The schemas of the kinds that were met, each made once.
 #[derive(Debug, Default)]

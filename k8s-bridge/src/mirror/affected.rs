@@ -7,10 +7,10 @@ use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{EgressItemRow, Holder, PodRef, ReservationRow};
 use holdfast_statemachine::{Change, Event, Name, PoolId, PoolKind};
 
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::objects::Kind;
-use crate::term_ledger::TermLedger;
+use crate::objects::key::Key;
 
 /// The objects whose conditions may give another reason than before.
 ///

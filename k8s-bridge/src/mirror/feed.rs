@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use super::affected::{Affected, Reasons, attached_pod};
+use crate::events::feedback::Feedback;
 use crate::events::{Event, from_changes};
-use crate::feedback::Feedback;
-use crate::key::Key;
 use crate::ledger::Ledger;
-use crate::term_ledger::TermLedger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::watch::{Objects, WorkQueues};
 
 /// The most changes that are read at once.

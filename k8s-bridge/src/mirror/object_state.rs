@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use super::spec_refusal::SpecRefusal;
 use super::status_pace::StatusPace;
 use super::write_conflict::WriteConflict;
+use crate::diagnostics::trace::Trace;
 use crate::requests::{PAUSE_MAX, pause};
-use crate::trace::Trace;
 use crate::watch::{Live, is_newer};
 
 /// The state of one object during one leader session. `M` is what the mode's strategy remembers besides.

@@ -12,14 +12,14 @@ use super::object_state::ObjectState;
 use super::requests::{self, Failure};
 use super::spec_refusal::SpecRefusal;
 use super::write_conflict::WriteConflict;
+use crate::diagnostics::metrics::{Load, Loaded};
+use crate::diagnostics::reasons::EventReason;
 use crate::events::Event;
-use crate::feedback::Feedback;
-use crate::key::Key;
-use crate::lane::Lane;
-use crate::metrics::{Load, Loaded};
+use crate::events::feedback::Feedback;
 use crate::objects::Kind;
-use crate::reasons::EventReason;
-use crate::requests::{Budget, ByteBudget, PodsBudget};
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
+use crate::requests::{ByteRateLimit, PodRateLimit, RateLimit};
 use crate::status::Awaited;
 use crate::watch::{Live, Objects, WorkQueues};
 
@@ -39,13 +39,13 @@ pub struct Context {
     /// What people are told.
     pub feedback: Arc<Feedback>,
     /// The rate of writes of specs.
-    pub spec_budget: Budget,
+    pub spec_budget: RateLimit,
     /// The rate of writes of statuses.
-    pub status_budget: Budget,
+    pub status_budget: RateLimit,
     /// The bytes of all statuses.
-    pub byte_budget: ByteBudget,
+    pub byte_budget: ByteRateLimit,
     /// The bytes of those for which Pods wait, if tenants are paced.
-    pub pods_budget: Option<PodsBudget>,
+    pub pods_budget: Option<PodRateLimit>,
 }
 
 impl Context {
@@ -57,9 +57,9 @@ impl Context {
         status_rate: u64,
         pace_tenants: bool,
     ) -> Context {
-        let (spec_budget, status_budget) = (Budget::new(200, 400), Budget::new(200, 400));
-        let byte_budget = ByteBudget::new(status_rate);
-        let pods_budget = pace_tenants.then(|| PodsBudget::new(status_rate));
+        let (spec_budget, status_budget) = (RateLimit::new(200, 400), RateLimit::new(200, 400));
+        let byte_budget = ByteRateLimit::new(status_rate);
+        let pods_budget = pace_tenants.then(|| PodRateLimit::new(status_rate));
         Context { objects, queues, feedback, spec_budget, status_budget, byte_budget, pods_budget }
     }
 }

@@ -8,7 +8,7 @@ use kube::{Api, Client, Resource};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::objects::{FIELD_MANAGER, Kind};
 use crate::requests::{Absent, PATIENCE, cause, or_absent};
 use crate::watch::{Egresses, ExternalIpPools, IpPools, Live, Objects, Watchable, Watched};

@@ -14,14 +14,14 @@ use super::requests::{Failure, patch_spec, put_status};
 use super::strategy::Strategy;
 use super::wanted_status::{WantedStatus, wanted_status};
 use crate::gateway::Findings;
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::objects::{Kind, Object};
 use crate::status::{
     Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete, is_newer,
     is_newer_in, is_up_to_date, json_bytes, spec_is_not_written, time_of,
 };
-use crate::term_ledger::TermLedger;
 use crate::watch::Live;
 
 /// How often an object is written in one pass if it changes meanwhile.

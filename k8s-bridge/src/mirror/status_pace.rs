@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use crate::requests::ByteBudget;
+use crate::requests::ByteRateLimit;
 
 /// The share that one object has of the budget.
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ pub struct StatusPace {
 
 impl StatusPace {
     /// Until when a status of so many bytes is held back. `None` if it may be written now.
-    pub fn hold_back(&mut self, budget: &ByteBudget, bytes: usize, now: Instant) -> Option<Instant> {
+    pub fn hold_back(&mut self, budget: &ByteRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
         let until = match self.rested_at.filter(|at| *at > now) {
             Some(at) => at,
             None => self.slot.get_or_insert_with(|| (budget.take(now, bytes), bytes)).0,
@@ -37,7 +37,7 @@ impl StatusPace {
 
     /// Notes a write of so many bytes, whose request began at this time. Bytes that were not taken before are counted
     /// now: the status has grown since, or could not wait.
-    pub fn wrote(&mut self, budget: &ByteBudget, bytes: usize, began: Instant) {
+    pub fn wrote(&mut self, budget: &ByteRateLimit, bytes: usize, began: Instant) {
         let taken = self.slot.take().map_or(0, |(_, taken)| taken);
         budget.overdraw(began, bytes.saturating_sub(taken));
         self.rested_at = Some(began + budget.pace(bytes));
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn a_status_waits_for_its_pause_and_then_for_the_budget() {
         const LARGE: usize = 512 << 10;
-        let budget = ByteBudget::new(512 << 10);
+        let budget = ByteRateLimit::new(512 << 10);
         let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut pace = StatusPace::default();

@@ -7,17 +7,17 @@ use holdfast_statemachine::{Action, Name, PoolId, PoolKind};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::feedback::Feedback;
+use crate::events::feedback::Feedback;
 use crate::gateway::Findings;
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::objects::{Kind, Object};
 use crate::status::{
     IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, addresses_were_chosen, compare,
     cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
     realised_status, refuse,
 };
-use crate::term_ledger::TermLedger;
 use crate::watch::Live;
 
 /// The most held addresses that are read at once, because no entry is applied meanwhile.

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use super::object_state::ObjectState;
 use super::pass::{Context, Next, Part, Pass};
 use super::strategy::Strategy;
-use crate::key::Key;
-use crate::lane::Lane;
-use crate::report::Backlog;
+use crate::diagnostics::report::Backlog;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 
 /// The most passes at the same time.
 const AT_ONCE: usize = 32;

@@ -4,14 +4,22 @@
 //! field's is an error. `null` counts as a field that is not there.
 
 mod egress;
+pub mod key;
+pub mod lane;
 mod managed_fields;
 mod metadata;
 mod namespace;
 mod node;
+pub(crate) mod object_ref;
+pub(crate) mod opaque_fields;
 mod pod;
 mod pool;
+pub(crate) mod problem;
 mod selector;
+pub(crate) mod spelling;
 mod stateful_set;
+pub(crate) mod static_pod;
+pub mod text;
 
 use holdfast_statemachine::Name;
 use serde::de::DeserializeOwned;
@@ -28,9 +36,9 @@ pub use pool::{ExternalIpPool, ExternalIpPoolSpec, IpPool, IpPoolSpec, IpRange, 
 pub use selector::{LabelSelector, LabelSelectorRequirement};
 pub use stateful_set::{Ordinals, PodTemplate, StatefulSet, StatefulSetSpec, StatefulSetStatus, TemplateMeta};
 
-use crate::problem::{FieldProblem, push_field, push_index};
+use crate::objects::problem::{FieldProblem, push_field, push_index};
 
-pub use crate::object_ref::ObjectRef;
+pub use crate::objects::object_ref::ObjectRef;
 
 /// The kinds, in the order in which their objects are proposed to the ledger. A Namespace is never proposed: it only
 /// says which pools the objects in it draw from.

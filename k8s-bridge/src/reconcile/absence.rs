@@ -23,13 +23,13 @@ use tracing::{info, warn};
 use super::addresses_at_risk::AddressesAtRisk;
 use super::reconciler::Reconciler;
 use super::unobserved_pods::BY_NAME_MAX;
-use crate::key::Key;
-use crate::lane::Lane;
+use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
 use crate::objects::Kind;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
+use crate::objects::static_pod;
 use crate::requests::{answered, list_all};
-use crate::static_pod;
-use crate::term_ledger::Deposed;
 use crate::translate;
 use crate::watch::{Pods, Watched};
 

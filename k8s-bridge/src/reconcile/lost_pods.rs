@@ -8,12 +8,12 @@ use holdfast_statemachine::{Action, Name};
 use tracing::{info, warn};
 
 use super::reconciler::Reconciler;
-use crate::key::Key;
-use crate::lane::Lane;
+use crate::diagnostics::report::Phase;
+use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
 use crate::objects::Kind;
-use crate::report::Phase;
-use crate::term_ledger::Deposed;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 use crate::translate::Remains;
 
 /// The most commands in one entry.

@@ -1,6 +1,6 @@
 //! From objects to the ledger: a reconcile reads the newest state of both sides and proposes what the ledger lacks.
 //!
-//! - What is asked: `asked` translates objects into actions, and `readiness` says whether a Node counts as there.
+//! - What is asked: `desired` translates objects into actions, and `readiness` says whether a Node counts as there.
 //! - What may still run: `lost_pods` says which Pods are gone whose containers nobody has seen end.
 //! - What is proposed: `proposals` previews the actions, and proposes those that cannot free an address in use.
 //! - What is proven: `addresses_at_risk` finds addresses that a Pod may use though no watch has shown it. `pod_checks`
@@ -14,7 +14,7 @@
 
 mod absence;
 mod addresses_at_risk;
-mod asked;
+mod desired;
 mod lost_pods;
 mod outcomes;
 mod pass;

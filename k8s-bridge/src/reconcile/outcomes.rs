@@ -7,14 +7,14 @@ use holdfast_statemachine::address;
 use jiff::Timestamp;
 use tracing::{info, warn};
 
-use super::asked::Asked;
+use super::desired::Desired;
 use super::reconciler::Reconciler;
+use crate::diagnostics::reasons::{ConditionReason, EventReason};
 use crate::events::{Event, last_due};
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::objects::key::Key;
+use crate::objects::problem::FieldProblem;
 use crate::objects::{Object, Pod};
-use crate::problem::FieldProblem;
-use crate::reasons::{ConditionReason, EventReason};
 use crate::status::Refusal;
 use crate::watch::Live;
 
@@ -23,7 +23,7 @@ const AGAIN: Duration = Duration::from_secs(30);
 
 impl<L: Ledger> Reconciler<L> {
     /// The ledger says what the object asks for.
-    pub(super) fn accepted(&self, asked: &Asked) {
+    pub(super) fn accepted(&self, asked: &Desired) {
         self.queues.reconcile.succeeded(&asked.key);
         self.objects.cache.forget_former(&asked.key, asked.live.as_ref().map(|live| &live.uid));
         let Some(live) = &asked.live else { return self.objects.cache.forget_deleted(&asked.key) };
@@ -38,7 +38,7 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// The ledger refuses what the object asks for.
-    pub(super) fn refused(&self, asked: &Asked, reason: ConditionReason, message: String) {
+    pub(super) fn refused(&self, asked: &Desired, reason: ConditionReason, message: String) {
         let Some(live) = &asked.live else {
             // The ledger holds the name for another source, and nothing for the object that is gone.
             info!(object = %asked.key, why = message, "its deletion changes nothing");

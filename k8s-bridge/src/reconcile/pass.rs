@@ -3,10 +3,10 @@
 use tokio::time::Instant;
 
 use super::reconciler::Reconciler;
-use crate::key::Key;
-use crate::lane::Lane;
 use crate::ledger::Ledger;
-use crate::term_ledger::Deposed;
+use crate::ledger::term_ledger::Deposed;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 
 impl<L: Ledger> Reconciler<L> {
     /// Reconciles whatever is due in a lane, until this replica no longer leads. Keys that come during a pass wait for

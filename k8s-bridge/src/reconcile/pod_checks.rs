@@ -12,7 +12,7 @@ use holdfast_statemachine::command::StatefulSetId;
 use tokio::sync::Notify;
 
 use super::addresses_at_risk::AddressesAtRisk;
-use crate::key::Key;
+use crate::objects::key::Key;
 
 /// An ordinal of a StatefulSet.
 pub type Ordinal = (StatefulSetId, u32);

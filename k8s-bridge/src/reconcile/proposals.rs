@@ -9,13 +9,13 @@ use holdfast_statemachine::{Change, Event, Name, Rejection};
 use tracing::warn;
 
 use super::addresses_at_risk::{AddressesAtRisk, addresses_at_risk};
-use super::asked::Asked;
+use super::desired::Desired;
 use super::pod_checks::Ordinal;
 use super::reconciler::Reconciler;
-use crate::key::Key;
+use crate::diagnostics::reasons::ConditionReason;
+use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
-use crate::reasons::ConditionReason;
-use crate::term_ledger::Deposed;
+use crate::objects::key::Key;
 
 /// After this long a Pod is looked at again whose StatefulSet has to go first.
 const SET_FIRST: Duration = Duration::from_millis(100);
@@ -27,7 +27,7 @@ impl<L: Ledger> Reconciler<L> {
     ///
     /// An action whose preview is refused is not proposed, because it would fill the log for as long as it is refused.
     /// It may be accepted once the others are applied, so it then gets another look.
-    pub(super) async fn propose(&self, mut asked: Vec<Asked>) -> Result<(), Deposed> {
+    pub(super) async fn propose(&self, mut asked: Vec<Desired>) -> Result<(), Deposed> {
         loop {
             let mut refused = Vec::new();
             let mut is_any_proposed = false;
@@ -51,7 +51,7 @@ impl<L: Ledger> Reconciler<L> {
 
     /// The actions that can be proposed now: they change something, and free no address that a Pod may use. If this is
     /// not known, the Pods are asked for, and the object gets another look afterwards.
-    async fn ready(&self, asked: Vec<Asked>, refused: &mut Vec<(Asked, Rejection)>) -> Vec<Asked> {
+    async fn ready(&self, asked: Vec<Desired>, refused: &mut Vec<(Desired, Rejection)>) -> Vec<Desired> {
         let mut ready = Vec::new();
         let mut used = BTreeMap::new();
         for asked in asked {
@@ -82,7 +82,7 @@ impl<L: Ledger> Reconciler<L> {
         ready
     }
 
-    fn at_risk(&self, asked: &Asked, changes: &[Change]) -> AddressesAtRisk {
+    fn at_risk(&self, asked: &Desired, changes: &[Change]) -> AddressesAtRisk {
         if changes.is_empty() {
             return AddressesAtRisk::new();
         }
@@ -110,7 +110,7 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Proposes actions as one entry, or as several if they do not fit into one.
-    async fn propose_entry(&self, entry: Vec<Asked>) -> Result<(), Deposed> {
+    async fn propose_entry(&self, entry: Vec<Desired>) -> Result<(), Deposed> {
         let mut entries = VecDeque::from([entry]);
         while let Some(mut entry) = entries.pop_front() {
             match self.ledger.propose(entry.iter().map(|asked| asked.action.clone()).collect()).await {

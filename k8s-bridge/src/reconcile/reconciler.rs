@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::pod_checks::PodChecks;
 use super::readiness::Readiness;
 use super::seen_set::SeenSet;
-use crate::feedback::Feedback;
+use crate::events::feedback::Feedback;
 use crate::ledger::Ledger;
-use crate::term_ledger::TermLedger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{LaneQueues, Objects, WorkQueues};
 
 /// Brings the ledger what objects ask for, during one leader session.

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::Name;
 
-use crate::key::Key;
+use crate::objects::key::Key;
 
 /// Objects that were seen in some state, each with the UID that it had then.
 #[derive(Debug, Default)]

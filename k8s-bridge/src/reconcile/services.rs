@@ -14,10 +14,10 @@ use k8s_openapi::api::core::v1::Service;
 use kube::{Api, Client, ResourceExt};
 use tracing::warn;
 
+use crate::diagnostics::report::Report;
 use crate::ledger::Ledger;
-use crate::report::Report;
+use crate::ledger::term_ledger::TermLedger;
 use crate::requests::{list_all, pause};
-use crate::term_ledger::TermLedger;
 
 /// The most releases in one entry.
 const ENTRY_MAX: usize = 200;

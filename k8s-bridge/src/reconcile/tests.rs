@@ -9,15 +9,15 @@ use serde_json::{Value, json};
 
 use super::absence::SHOWN_AGAIN;
 use super::{Readiness, Reconciler};
+use crate::diagnostics::reasons::EventReason;
+use crate::diagnostics::report::{Phase, Report};
+use crate::events::feedback::Feedback;
 use crate::events::{Recorder, Unwritten};
-use crate::feedback::Feedback;
 use crate::in_memory::{Api, InMemory, keep};
-use crate::key::Key;
-use crate::lane::Lane;
 use crate::ledger::Ledger;
-use crate::reasons::EventReason;
-use crate::report::{Phase, Report};
-use crate::term_ledger::TermLedger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 use crate::translate::annotations::{FIXED, POOLS, WHEN_SCALED};
 use crate::watch::{Egresses, ExternalIpPools, IpPools, Nodes, Objects, Pods, StatefulSets, Watchable};
 

@@ -15,11 +15,11 @@ pub fn pause(failures: u32) -> Duration {
 
 /// The pauses of one watch. They begin anew after a success.
 #[derive(Debug, Default)]
-pub struct Pauses {
+pub struct Backoff {
     failures: u32,
 }
 
-impl Iterator for Pauses {
+impl Iterator for Backoff {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
@@ -29,7 +29,7 @@ impl Iterator for Pauses {
     }
 }
 
-impl kube::runtime::utils::Backoff for Pauses {
+impl kube::runtime::utils::Backoff for Backoff {
     fn reset(&mut self) {
         self.failures = 0;
     }

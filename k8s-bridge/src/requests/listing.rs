@@ -6,8 +6,8 @@ use kube::Api;
 use kube::api::ListParams;
 use serde::de::DeserializeOwned;
 
-use super::answer::{PATIENCE, cause};
 use super::backoff::pause;
+use super::response::{PATIENCE, cause};
 
 /// Objects on one page.
 const PAGE: u32 = 500;

@@ -18,19 +18,19 @@ use tracing::{info, warn};
 
 use super::claims::{Claims, PoolClaims};
 use super::ended::Ended;
-use super::fit::Unfit;
+use super::prerequisites::Unfit;
 use super::restored::Restored;
 use super::waiting_pools::WaitingPools;
+use crate::diagnostics::reasons::EventReason;
+use crate::diagnostics::report::{PassedOver, Phase};
 use crate::events::Event;
-use crate::feedback::Feedback;
-use crate::key::Key;
+use crate::events::feedback::Feedback;
+use crate::ledger::term_ledger::{Deposed, TermLedger};
 use crate::ledger::{Ledger, Unproposed};
 use crate::objects::Kind;
-use crate::reasons::EventReason;
+use crate::objects::key::Key;
 use crate::reconcile::{Reconciler, Services};
-use crate::report::{PassedOver, Phase};
 use crate::requests::{answered, pause};
-use crate::term_ledger::{Deposed, TermLedger};
 use crate::watch::Objects;
 
 /// The most claims in one entry.

@@ -13,11 +13,11 @@ use holdfast_statemachine::row::{GrantRow, Holder, PoolId, PoolKind};
 use holdfast_statemachine::{Action, Name, Range, Source, address, pool_spec};
 use serde_json::Value;
 
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::objects::{Kind, Object};
 use crate::status::{ListedAddress, ListedPod, addresses_were_chosen, left_out, listed_items};
-use crate::term_ledger::TermLedger;
 use crate::translate;
 use crate::watch::{Cache, Live};
 

@@ -1,7 +1,7 @@
 //! Why a leader session ended.
 
-use super::fit::Unfit;
-use crate::term_ledger::Deposed;
+use super::prerequisites::Unfit;
+use crate::ledger::term_ledger::Deposed;
 
 /// Why a leader session ended.
 pub enum Ended {

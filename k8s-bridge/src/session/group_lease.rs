@@ -22,9 +22,9 @@ use kube::{Api, Client, ResourceExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::diagnostics::report::Report;
 use crate::events::micro_time;
 use crate::objects::FIELD_MANAGER;
-use crate::report::Report;
 use crate::requests::{PATIENCE, answered, or_absent};
 
 /// The Lease's name.

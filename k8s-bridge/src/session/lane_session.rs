@@ -8,12 +8,12 @@ use tokio::task::JoinSet;
 use tracing::info;
 
 use super::ended::Ended;
-use crate::lane::Lane;
+use crate::diagnostics::report::Phase;
 use crate::ledger::Ledger;
 use crate::mirror::{Context, Strategy, Writers};
 use crate::objects::Kind;
+use crate::objects::lane::Lane;
 use crate::reconcile::Reconciler;
-use crate::report::Phase;
 
 /// The first list of a kind.
 #[derive(Clone)]

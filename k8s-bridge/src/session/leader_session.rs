@@ -14,20 +14,20 @@ use super::ended::Ended;
 use super::lane_session::{FirstList, LaneSession, all_complete};
 use super::options::Options;
 use crate::antrea::Antrea;
+use crate::diagnostics::report::Report;
+use crate::events::feedback::Feedback;
+use crate::events::reminders::Reminders;
 use crate::events::{self, Recorder};
-use crate::feedback::Feedback;
 use crate::gateway::{Findings, Source, Tracker};
-use crate::lane::Lane;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
-use crate::pods::PodView;
+use crate::objects::lane::Lane;
 use crate::reconcile::{Readiness, Reconciler, Services};
-use crate::reminders::Reminders;
-use crate::report::Report;
-use crate::term_ledger::TermLedger;
+use crate::watch::pods::PodView;
 use crate::watch::{
-    Egresses, ExternalIpPools, Informer, IpPools, Namespaces, Nodes, Objects, Pods, Sighting, StatefulSets, Watchable,
-    Watched, WorkQueues,
+    Egresses, ExternalIpPools, Informer, IpPools, Namespaces, Nodes, Objects, Pods, StatefulSets, WatchEvent,
+    Watchable, Watched, WorkQueues,
 };
 
 /// What the parts of the bridge share during one term. Each part gets only what it uses.
@@ -179,7 +179,7 @@ impl<L: Ledger> LeaderSession<L> {
         &self,
         tasks: &mut JoinSet<()>,
         source: &Source,
-    ) -> (Arc<Findings>, mpsc::UnboundedSender<Sighting>) {
+    ) -> (Arc<Findings>, mpsc::UnboundedSender<WatchEvent>) {
         let findings = Arc::new(Findings::new(self.objects.clone(), self.queues.clone()));
         tasks.spawn(findings.clone().follow(source.view.clone(), self.ledger.term()));
         let (sender, sightings) = mpsc::unbounded_channel();
@@ -193,7 +193,7 @@ impl<L: Ledger> LeaderSession<L> {
         &self,
         tasks: &mut JoinSet<()>,
         mode: Mode,
-        sightings: Option<mpsc::UnboundedSender<Sighting>>,
+        sightings: Option<mpsc::UnboundedSender<WatchEvent>>,
     ) -> Vec<FirstList> {
         let informer = Informer {
             objects: self.objects.clone(),

@@ -5,8 +5,8 @@
 //! | `options` | says what whoever starts the bridge decides |
 //! | `group_lease` | keeps separate groups off the same Kubernetes API |
 //! | `antrea_controller` | says whether Antrea's controller may write what Holdfast writes |
-//! | `fit` | checks that the API server is what the mode needs |
-//! | `until_fit` | waits until it is, or refuses a group that has never adopted |
+//! | `prerequisites` | checks that the API server is what the mode needs |
+//! | `await_prerequisites` | waits until it is, or refuses a group that has never adopted |
 //! | `claims` | reads what the Kubernetes API says about who holds which address |
 //! | `restored` | compares that with a restored ledger |
 //! | `waiting_pools` | finds what keeps claimed ranges of a restored ledger from coming into force |
@@ -21,23 +21,23 @@
 
 mod adoption;
 pub(crate) mod antrea_controller;
+mod await_prerequisites;
 mod claims;
 mod ended;
-mod fit;
 pub mod group_lease;
 mod lane_session;
 mod leader_session;
 mod options;
+mod prerequisites;
 mod restored;
 mod run;
 mod term_client;
-mod until_fit;
 mod waiting_pools;
 
 #[cfg(test)]
 mod tests;
 
-pub use fit::Unfit;
 pub use holdfast_statemachine::adopt::Mode;
 pub use options::Options;
+pub use prerequisites::Unfit;
 pub use run::run;

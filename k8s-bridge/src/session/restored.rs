@@ -9,8 +9,8 @@ use holdfast_statemachine::row::{GrantRow, Holder};
 use holdfast_statemachine::{Family, Name, Source};
 
 use super::claims::{Claims, addresses, has, names_a_pod, pod_of};
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::objects::key::Key;
 
 /// A restored ledger, and the objects that were listed.
 pub struct Restored<'a, L> {

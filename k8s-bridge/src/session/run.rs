@@ -7,17 +7,17 @@ use std::time::Duration;
 use kube::Client;
 use tracing::{error, info};
 
+use super::await_prerequisites::{until_fit, until_unfit};
 use super::ended::Ended;
-use super::fit::Unfit;
 use super::group_lease::GroupLease;
 use super::leader_session::LeaderSession;
 use super::options::Options;
+use super::prerequisites::Unfit;
 use super::term_client::term_client;
-use super::until_fit::{until_fit, until_unfit};
+use crate::diagnostics::report::Report;
 use crate::ledger::Ledger;
-use crate::pods::PodView;
-use crate::report::Report;
-use crate::term_ledger::TermLedger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::watch::pods::PodView;
 
 /// The pause before another session in the same term.
 const PAUSE: Duration = Duration::from_secs(1);

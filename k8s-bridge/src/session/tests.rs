@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 use super::group_lease::{DURATION, GroupLease};
 use super::{Options, Unfit, run};
 use crate::crds;
+use crate::diagnostics::report::{Phase, Report};
 use crate::in_memory::{Api, InMemory, Made, has_event};
-use crate::report::{Phase, Report};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use holdfast_statemachine::Name;
 use serde_json::{Map, Value};
 
+use crate::diagnostics::reasons::{ConditionReason, ConditionType};
 use crate::objects::{Kind, Manager};
-use crate::reasons::{ConditionReason, ConditionType};
 
 /// The most older Egresses that a message names.
 const OLDER_MAX: usize = 3;

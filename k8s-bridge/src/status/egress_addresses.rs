@@ -9,8 +9,8 @@ use holdfast_statemachine::row::{EgressItemRow, EgressRow};
 use holdfast_statemachine::{Name, address};
 use serde_json::{Value, json};
 
+use crate::diagnostics::reasons::ConditionType;
 use crate::objects::{EgressSpec, Manager};
-use crate::reasons::ConditionType;
 
 /// Antrea's controller. The addresses that it wrote, it chose.
 const ANTREA: &str = "antrea-controller";

@@ -14,8 +14,8 @@ use serde::Serialize;
 use super::egress::{egress_spec, egress_status};
 use super::pool::{external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_entries};
 use super::shape::{EgressStatus, ExternalIpPoolStatus, IpPoolStatus, time_of};
+use crate::diagnostics::reasons::ConditionReason;
 use crate::objects::{EgressSpec, ExternalIpPoolSpec, IpPoolSpec, Kind};
-use crate::reasons::ConditionReason;
 use crate::translate::{annotations, duration};
 
 /// A `v1` List.

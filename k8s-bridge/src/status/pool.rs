@@ -11,8 +11,8 @@ use holdfast_statemachine::{Ledger, PoolId, Range};
 use super::shape::{
     Condition, ExternalIpPoolStatus, Holdfast, IpAddressState, IpPoolStatus, Owner, PodOwner, StatefulSetOwner,
 };
+use crate::diagnostics::reasons::{ConditionReason, ConditionType};
 use crate::objects::{ExternalIpPoolSpec, IpPoolSpec, IpRange, LabelSelector, LabelSelectorRequirement, SubnetInfo};
-use crate::reasons::{ConditionReason, ConditionType};
 
 /// At most `limit` addresses above `after` that are held in the pool's ranges in force, ascending.
 ///

@@ -8,7 +8,7 @@ use holdfast_statemachine::{Ledger, Millis, Name};
 
 use super::egress::{allocated, counted, unallocated, unplaced};
 use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
-use crate::reasons::{ConditionReason, ConditionType};
+use crate::diagnostics::reasons::{ConditionReason, ConditionType};
 
 /// What is realised of one address of an Egress.
 #[derive(Clone, Debug, PartialEq, Eq)]

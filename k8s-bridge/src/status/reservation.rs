@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::shape::{Condition, time_of};
-use crate::reasons::{ConditionReason, ConditionType};
+use crate::diagnostics::reasons::{ConditionReason, ConditionType};
 
 /// The most blocks that are listed.
 const BLOCKS_MAX: usize = 100;

@@ -9,7 +9,7 @@ use holdfast_statemachine::{Millis, Name, ledger};
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::reasons::{ConditionReason, ConditionType};
+use crate::diagnostics::reasons::{ConditionReason, ConditionType};
 
 /// The largest number that every JSON reader holds exactly: 2^53 - 1.
 const LARGEST: u128 = (1 << 53) - 1;

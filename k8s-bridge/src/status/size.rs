@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::listed_address::listed_items;
 use super::shape::{IpAddressState, IpPoolStatus};
-use crate::reasons::ConditionType;
+use crate::diagnostics::reasons::ConditionType;
 
 /// The largest `status` that is written, in bytes of JSON. An API server takes objects of up to 1.5 MiB.
 pub const STATUS_MAX: usize = 1 << 20;
@@ -88,7 +88,7 @@ mod tests {
     use std::net::IpAddr;
 
     use super::*;
-    use crate::reasons::ConditionReason;
+    use crate::diagnostics::reasons::ConditionReason;
     use crate::status::shape::{Condition, Holdfast, Owner, Usage};
 
     fn status(entries: u32) -> IpPoolStatus {

@@ -14,7 +14,7 @@ use holdfast_statemachine::{Action, Family, Key, Ledger, Millis, Name, PoolId, P
 
 use super::*;
 use crate::manifests::read_text;
-use crate::text::{to_json, to_yaml};
+use crate::objects::text::{to_json, to_yaml};
 use crate::translate;
 
 /// 2026-11-30T08:00:00Z.

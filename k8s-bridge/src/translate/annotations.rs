@@ -35,8 +35,8 @@ use holdfast_statemachine::{BadSelector, Millis, Name};
 
 use super::duration;
 use crate::objects::Kind;
-use crate::problem::did_you_mean;
-use crate::spelling::nearest;
+use crate::objects::problem::did_you_mean;
+use crate::objects::spelling::nearest;
 
 /// Pools that Pods draw from.
 pub const POOLS: &str = "ipam.antrea.io/ippools";

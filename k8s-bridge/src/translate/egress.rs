@@ -8,12 +8,12 @@ use holdfast_statemachine::command::{EgressItem, PutEgress, Selector};
 use holdfast_statemachine::row::EgressItemRow;
 use holdfast_statemachine::{Name, Tables, address};
 
-use super::diagnostics::Diagnostics;
 use super::translated::Warning;
 use super::uid::uid;
+use super::validation::Diagnostics;
+use crate::diagnostics::reasons::EventReason;
+use crate::objects::opaque_fields::OpaqueFields;
 use crate::objects::{AppliedTo, Egress, EgressSpec, Kind, ObjectRef};
-use crate::reasons::EventReason;
-use crate::rest::Rest;
 
 /// The most addresses of one Egress.
 const ITEMS_MAX: usize = 16;
@@ -28,7 +28,7 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
     let plural = !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty();
     let items = if plural { plural_items(spec, diagnostics) } else { singular_items(spec, diagnostics) };
     selectors(&spec.applied_to, diagnostics);
-    let rest = Rest { applied_to: spec.applied_to.clone(), bandwidth: spec.bandwidth.clone() }.to_text();
+    let rest = OpaqueFields { applied_to: spec.applied_to.clone(), bandwidth: spec.bandwidth.clone() }.to_text();
     if rest.len() > PutEgress::REST_MAX {
         let allowed = format!("appliedTo and bandwidth together are at most {} bytes of JSON", PutEgress::REST_MAX);
         diagnostics.refuse("spec.appliedTo", &rest, allowed);

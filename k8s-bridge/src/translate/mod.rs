@@ -9,7 +9,6 @@
 
 mod accepted;
 pub mod annotations;
-mod diagnostics;
 pub mod duration;
 mod egress;
 mod namespace;
@@ -19,6 +18,7 @@ mod pool;
 mod stateful_set;
 mod translated;
 mod uid;
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,10 +35,10 @@ pub use pod::{
 };
 pub use translated::{Translated, Warning};
 
+use crate::objects::problem::FieldProblem;
 use crate::objects::{Namespace, Object};
-use crate::problem::FieldProblem;
-use diagnostics::Diagnostics;
 use uid::uid;
+use validation::Diagnostics;
 
 /// What a set of objects asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use holdfast_statemachine::command::{CAPACITY_MAX, Kubelet, PutNode};
 
 use super::annotations;
-use super::diagnostics::Diagnostics;
 use super::uid::uid;
+use super::validation::Diagnostics;
+use crate::diagnostics::reasons::EventReason;
 use crate::objects::{Kind, Node};
-use crate::reasons::EventReason;
 
 /// By this taint an operator says that a Node is off, and that its Pods no longer run. Kubernetes then deletes them.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";

@@ -7,13 +7,13 @@ use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, R
 use holdfast_statemachine::{Action, Millis, Name, PoolKind, address};
 
 use super::annotations;
-use super::diagnostics::Diagnostics;
 use super::namespace;
 use super::translated::Warning;
 use super::uid::uid;
+use super::validation::Diagnostics;
+use crate::diagnostics::reasons::EventReason;
+use crate::objects::problem::FieldProblem;
 use crate::objects::{Kind, Namespace, Object, ObjectMeta, Pod};
-use crate::problem::FieldProblem;
-use crate::reasons::EventReason;
 
 /// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is being deleted uses
 /// them until the API no longer shows it.

@@ -5,10 +5,10 @@ use holdfast_statemachine::command::{PutPool, RangeSpec, Selector, Subnet, Tenan
 use holdfast_statemachine::{Millis, PoolId, PoolKind, Rejection, address, pool_spec};
 
 use super::annotations;
-use super::diagnostics::Diagnostics;
 use super::uid::uid;
+use super::validation::Diagnostics;
+use crate::diagnostics::reasons::EventReason;
 use crate::objects::{ExternalIpPool, IpPool, IpRange, Kind, ObjectMeta, SubnetInfo};
-use crate::reasons::EventReason;
 
 pub(super) fn ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> PutPool {
     if pool.spec.subnet_info.is_none() {

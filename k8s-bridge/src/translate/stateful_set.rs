@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{Contiguity, Labels, Reserve, ReserveSpec, Retention, StatefulSetId};
 
-use super::diagnostics::Diagnostics;
 use super::uid::uid;
+use super::validation::Diagnostics;
 use super::{Accepted, annotations, duration, namespace};
+use crate::diagnostics::reasons::EventReason;
 use crate::objects::{Kind, Namespace, StatefulSet};
-use crate::reasons::EventReason;
 
 /// The most Pods of one StatefulSet that the ledger reserves for.
 const REPLICAS_MAX: u32 = 1_000_000;

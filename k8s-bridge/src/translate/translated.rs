@@ -4,9 +4,9 @@ use std::fmt;
 
 use holdfast_statemachine::Action;
 
+use crate::diagnostics::reasons::EventReason;
 use crate::objects::ObjectRef;
-use crate::problem::FieldProblem;
-use crate::reasons::EventReason;
+use crate::objects::problem::FieldProblem;
 
 /// Something about an object that counts, but maybe not as it was meant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,7 +9,7 @@ use holdfast_statemachine::Name;
 use tokio::time::Instant;
 
 use super::live::Live;
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::objects::{Kind, Namespace, Object};
 use crate::translate::{self, Remains};
 

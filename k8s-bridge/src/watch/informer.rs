@@ -19,13 +19,13 @@ use tracing::{info, warn};
 use super::expiries::Expiries;
 use super::live::Live;
 use super::objects::Objects;
-use super::sighting::Sighting;
+use super::watch_event::WatchEvent;
 use super::watched::{Watchable, Watched, shows_static_pod};
 use super::work_queues::WorkQueues;
-use crate::key::Key;
+use crate::diagnostics::report::Report;
+use crate::objects::key::Key;
 use crate::objects::{Kind, Object};
-use crate::report::Report;
-use crate::requests::{Pauses, cause};
+use crate::requests::{Backoff, cause};
 
 /// Objects on one page of a list.
 const PAGE: u32 = 500;
@@ -40,7 +40,7 @@ pub struct Informer {
     /// Where people see whether watches are up.
     pub report: Arc<Report>,
     /// Who else learns what is seen. It needs no bound, because its reader waits for nothing but it.
-    pub sightings: Option<mpsc::UnboundedSender<Sighting>>,
+    pub sightings: Option<mpsc::UnboundedSender<WatchEvent>>,
 }
 
 impl Informer {
@@ -69,7 +69,7 @@ impl Informer {
                 !expired
             }
         });
-        let mut events = pin!(events.backoff(Pauses::default()));
+        let mut events = pin!(events.backoff(Backoff::default()));
         // The keys that the list in progress has shown.
         let mut shown = BTreeSet::new();
         while let Some(event) = events.next().await {
@@ -85,7 +85,7 @@ impl Informer {
                 Ok(Event::Delete(object)) => self.deleted(object.key(), &object.live),
                 Ok(Event::InitDone) => {
                     self.forget_all_but(T::KIND, &std::mem::take(&mut shown));
-                    self.tell(|| Sighting::Listed(T::KIND));
+                    self.tell(|| WatchEvent::Listed(T::KIND));
                     let was_listed = listed.send_replace(true);
                     let objects = self.objects.cache.keys(T::KIND).len();
                     info!(kind = T::KIND.name(), objects, "{}", if was_listed { "listed again" } else { "listed" });
@@ -130,13 +130,13 @@ impl Informer {
         }
         // Pods are told apart by their UIDs, and a list shows no deletion between two of one name.
         if let Some(former) = before.as_ref().filter(|before| T::KIND == Kind::Pod && before.uid != object.live.uid) {
-            self.tell(|| Sighting::Gone { key: key.clone(), uid: former.uid.clone() });
+            self.tell(|| WatchEvent::Gone { key: key.clone(), uid: former.uid.clone() });
         }
-        self.tell(|| Sighting::Version { live: object.live.clone(), labels: object.labels.clone() });
+        self.tell(|| WatchEvent::Version { live: object.live.clone(), labels: object.labels.clone() });
         self.queue(key, before.as_deref());
     }
 
-    fn tell(&self, sighting: impl FnOnce() -> Sighting) {
+    fn tell(&self, sighting: impl FnOnce() -> WatchEvent) {
         if let Some(sightings) = &self.sightings {
             // The reader ends only with the leader session.
             let _ = sightings.send(sighting());
@@ -145,7 +145,7 @@ impl Informer {
 
     /// Notes a deletion that a watch has shown.
     fn deleted(&self, key: Key, live: &Live) {
-        self.tell(|| Sighting::Gone { key: key.clone(), uid: live.uid.clone() });
+        self.tell(|| WatchEvent::Gone { key: key.clone(), uid: live.uid.clone() });
         if shows_static_pod(live) {
             self.objects.cache.forget(std::slice::from_ref(&key));
         } else {
@@ -158,7 +158,7 @@ impl Informer {
     fn forget_all_but(&self, kind: Kind, shown: &BTreeSet<Key>) {
         let lost: Vec<Key> = self.objects.cache.keys(kind).into_iter().filter(|key| !shown.contains(key)).collect();
         for key in &lost {
-            self.tell(|| Sighting::Gone { key: key.clone(), uid: self.objects.cache.uid(key).unwrap_or_default() });
+            self.tell(|| WatchEvent::Gone { key: key.clone(), uid: self.objects.cache.uid(key).unwrap_or_default() });
         }
         self.objects.cache.forget(&lost);
         for key in lost {
@@ -223,7 +223,7 @@ mod tests {
         Pods::keep(serde_json::from_value(json!({"metadata": metadata})).expect("is a Pod")).expect("is kept").1
     }
 
-    fn informer(sightings: Option<mpsc::UnboundedSender<Sighting>>) -> Informer {
+    fn informer(sightings: Option<mpsc::UnboundedSender<WatchEvent>>) -> Informer {
         let objects = Arc::new(Objects::new(Api::new().client()));
         Informer { objects, queues: Arc::default(), report: Arc::default(), sightings }
     }
@@ -238,9 +238,9 @@ mod tests {
         }
         informer.forget_all_but(Kind::Pod, &BTreeSet::new());
         let told = std::iter::from_fn(|| sightings.try_recv().ok()).map(|sighting| match sighting {
-            Sighting::Version { live, labels } => format!("{} {}", live.uid, labels["app"]),
-            Sighting::Gone { uid, .. } => format!("{uid} gone"),
-            Sighting::Listed(kind) => kind.name().to_owned(),
+            WatchEvent::Version { live, labels } => format!("{} {}", live.uid, labels["app"]),
+            WatchEvent::Gone { uid, .. } => format!("{uid} gone"),
+            WatchEvent::Listed(kind) => kind.name().to_owned(),
         });
         assert_eq!(told.collect::<Vec<_>>(), ["1 pg", "1 gone", "2 pg", "2 gone"]);
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::queue::Queue;
-use crate::key::Key;
-use crate::lane::Lane;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 
 /// A queue for each lane. Keys go to the queue of their kind's lane, and each queue has its own taker.
 #[derive(Debug, Default)]

@@ -4,8 +4,8 @@ use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name};
 use serde_json::Value;
 
+use crate::objects::problem::FieldProblem;
 use crate::objects::{Manager, Object};
-use crate::problem::FieldProblem;
 use crate::translate;
 
 /// One version of an object that the API server has.

@@ -13,7 +13,8 @@
 //! | `work_queues` | names the queues: keys to reconcile, keys to mirror, and Reservations to write |
 //! | `objects` | offers the cache and the API server itself side by side |
 //! | `expiries` | spaces out lists that follow each other because watches expire |
-//! | `sighting` | tells the Egress gateway what an informer has seen |
+//! | `watch_event` | tells the Egress gateway what an informer has seen |
+//! | `pods` | looks up the Pod of a CNI ADD |
 //! | `informer` | follows one kind |
 
 mod cache;
@@ -22,8 +23,9 @@ mod informer;
 mod lane_queues;
 mod live;
 mod objects;
+pub mod pods;
 mod queue;
-mod sighting;
+mod watch_event;
 mod watched;
 mod work_queues;
 
@@ -32,6 +34,6 @@ pub use informer::Informer;
 pub use lane_queues::LaneQueues;
 pub use live::{Live, is_newer};
 pub use objects::Objects;
-pub use sighting::Sighting;
+pub use watch_event::WatchEvent;
 pub use watched::{Egresses, ExternalIpPools, IpPools, Namespaces, Nodes, Pods, StatefulSets, Watchable, Watched};
 pub use work_queues::WorkQueues;

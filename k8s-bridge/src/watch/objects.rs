@@ -7,8 +7,8 @@ use kube::{Api, Client, Resource};
 use super::cache::Cache;
 use super::live::Live;
 use super::watched::{Egresses, ExternalIpPools, IpPools, Namespaces, Nodes, Pods, StatefulSets, Watchable, Watched};
-use crate::key::Key;
 use crate::objects::Kind;
+use crate::objects::key::Key;
 use crate::requests::{Absent, or_absent};
 
 /// The objects, for one leader session.

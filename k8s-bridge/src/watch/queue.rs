@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::requests::pause;
 
 /// Keys that are due now or later. A key that is added again before it is taken is taken once.

@@ -15,9 +15,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::live::Live;
-use crate::key::Key;
+use crate::objects::key::Key;
+use crate::objects::static_pod;
 use crate::objects::{self, Kind, Object};
-use crate::static_pod;
 use crate::translate::annotations;
 
 /// A kind that is watched.

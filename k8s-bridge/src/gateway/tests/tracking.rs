@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use crate::gateway::{Findings, GatewayView, Source, Tracker, Update, bandwidth};
 use crate::in_memory::{Api, InMemory};
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::objects::Kind;
-use crate::term_ledger::TermLedger;
-use crate::watch::{Egresses, IpPools, Namespaces, Nodes, Objects, Pods, Sighting, Watchable, Watched};
+use crate::objects::key::Key;
+use crate::watch::{Egresses, IpPools, Namespaces, Nodes, Objects, Pods, WatchEvent, Watchable, Watched};
 
 const SERVICE_CIDR: &str = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
 
@@ -26,7 +26,7 @@ struct Fixture {
     view: Arc<GatewayView>,
     updates: UnboundedReceiver<Update>,
     source: Option<Source>,
-    sightings: UnboundedSender<Sighting>,
+    sightings: UnboundedSender<WatchEvent>,
 }
 
 impl Fixture {
@@ -49,11 +49,11 @@ impl Fixture {
         self.sightings = sender;
         self.show::<Namespaces>(json!({"metadata": {"name": "db", "labels": {"team": "a"}}}));
         for kind in [Kind::Namespace, Kind::Node, Kind::Egress] {
-            self.send(Sighting::Listed(kind));
+            self.send(WatchEvent::Listed(kind));
         }
     }
 
-    fn send(&self, sighting: Sighting) {
+    fn send(&self, sighting: WatchEvent) {
         self.sightings.send(sighting).expect("the tracker runs");
     }
 
@@ -61,7 +61,7 @@ impl Fixture {
     fn show<T: Watchable>(&self, object: Value) -> Vec<Action> {
         let object: Watched<T> = serde_json::from_value(object).expect("is an object");
         let asked = object.live.asked();
-        self.send(Sighting::Version { live: object.live, labels: object.labels });
+        self.send(WatchEvent::Version { live: object.live, labels: object.labels });
         asked.into_iter().collect()
     }
 
@@ -111,7 +111,7 @@ async fn each_subscription_and_each_session_begins_with_the_whole() {
         fixture.show::<Pods>(pod);
     }
     assert_eq!(fixture.next().await, None);
-    fixture.send(Sighting::Listed(Kind::Pod));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.told().await, "whole, 10.0.0.2 hash unselected");
     let former = std::mem::replace(&mut fixture.updates, fixture.view.subscribe());
     assert!(former.is_closed());
@@ -121,7 +121,7 @@ async fn each_subscription_and_each_session_begins_with_the_whole() {
     fixture.show::<Pods>(pod("d", &["10.0.0.5"]));
     assert_eq!(fixture.next().await, None);
     fixture.begin_session();
-    fixture.send(Sighting::Listed(Kind::Pod));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.told().await, "whole");
 }
 
@@ -129,7 +129,7 @@ async fn each_subscription_and_each_session_begins_with_the_whole() {
 async fn a_pod_is_selected_while_the_api_server_or_the_ledger_says_so() {
     let mut fixture = Fixture::new();
     fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
-    fixture.send(Sighting::Listed(Kind::Pod));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.told().await, "whole, 10.0.0.2 a unselected");
     let (web, team) = (json!({"matchLabels": {"app": "web"}}), json!({"matchLabels": {"team": "a"}}));
     for (applied_to, expected) in [
@@ -146,7 +146,7 @@ async fn a_pod_is_selected_while_the_api_server_or_the_ledger_says_so() {
     fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
     assert_eq!(fixture.told().await, "10.0.0.2 a out");
     assert_eq!(fixture.ledger.read(|ledger| bandwidth(ledger, "out")), Some((8_000_000, 1_024)));
-    fixture.send(Sighting::Gone { key: Key::cluster(Kind::Egress, "out".into()), uid: "egress-1".into() });
+    fixture.send(WatchEvent::Gone { key: Key::cluster(Kind::Egress, "out".into()), uid: "egress-1".into() });
     assert_eq!(fixture.next().await, None);
     fixture.ledger.apply(vec![Action::DeleteEgress(DeleteEgress { name: "out".into(), uid: "egress-1".into() })]);
     assert_eq!(fixture.told().await, "10.0.0.2 a unselected");
@@ -163,13 +163,13 @@ async fn an_attached_address_is_named_from_when_its_pod_is_seen_until_it_is_deta
     fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
     fixture.ledger.attach("a", "a", "eth0");
     fixture.show::<Pods>(pod("b", &[]));
-    fixture.send(Sighting::Listed(Kind::Pod));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.told().await, "whole");
     fixture.show::<Pods>(pod("a", &[]));
     assert_eq!(fixture.told().await, "10.0.0.2 a out");
     fixture.ledger.attach("b", "b", "eth0");
     assert_eq!(fixture.told().await, "10.0.0.3 b out");
-    fixture.send(Sighting::Gone { key: Key::pod(&"db".into(), &"a".into()), uid: "a".into() });
+    fixture.send(WatchEvent::Gone { key: Key::pod(&"db".into(), &"a".into()), uid: "a".into() });
     assert_eq!(fixture.next().await, None);
     let id = AttachmentId { node: "n".into(), container: "a".into(), interface: "eth0".into() };
     fixture.ledger.apply(vec![Action::Detach(Detach { id, boot: "boot".into() })]);
@@ -193,7 +193,7 @@ async fn the_cluster_is_sent_when_it_changes_even_if_service_cidrs_cannot_be_lis
     fixture.api.put(SERVICE_CIDR, |it| *it = json!({"spec": {"cidrs": ["10.96.0.0/12"]}}));
     fixture.api.answer_lists(&[403, 200, 500]);
     fixture.show::<Nodes>(node(false, ""));
-    fixture.send(Sighting::Listed(Kind::Pod));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
     let first = cluster(fixture.next().await);
     assert_eq!(format!("{:?} {:?}", first.nodes["n"].addresses, first.networks), "[2.2.2.2, 1.1.1.1] [10.0.0.0/24]");
     fixture.show::<Nodes>(node(false, "PLEG is not healthy"));

@@ -7,14 +7,14 @@
 //! | file | does |
 //! |---|---|
 //! | `view` | holds what is kept of one Reservation |
-//! | `shown` | holds the Reservations that the API server has |
+//! | `cache` | holds the Reservations that the API server has |
 //! | `requests` | creates, changes and deletes one |
 //! | `wanted` | says what the Reservation of a StatefulSet should be |
 //! | `writer` | writes each that needs it |
 //! | `watch` | follows the Reservations of the API server |
 
+mod cache;
 mod requests;
-mod shown;
 mod view;
 mod wanted;
 mod watch;

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::view::View;
 use crate::crds;
-use crate::key::Key;
 use crate::mirror::requests::{Failure, done};
 use crate::objects::FIELD_MANAGER;
+use crate::objects::key::Key;
 use crate::requests::or_absent;
 
 const API_VERSION: &str = "holdfast.dev/v1beta1";

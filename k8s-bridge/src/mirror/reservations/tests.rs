@@ -10,18 +10,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::shown::{Shown, Views};
+use super::cache::{ReservationCache, Views};
 use super::view::View;
 use super::writer::Reservations;
+use crate::diagnostics::reasons::ConditionReason;
+use crate::diagnostics::report::Report;
 use crate::events::Recorder;
-use crate::feedback::Feedback;
+use crate::events::feedback::Feedback;
 use crate::in_memory::{Api, InMemory, Made, sign};
-use crate::key::Key;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::objects::{FIELD_MANAGER, Kind, Object};
-use crate::reasons::ConditionReason;
-use crate::report::Report;
 use crate::status::Refusal;
-use crate::term_ledger::TermLedger;
 use crate::translate::translate;
 use crate::watch::{Namespaces, Objects, StatefulSets, Watchable, WorkQueues};
 
@@ -34,7 +34,7 @@ struct Fixture {
     queues: Arc<WorkQueues>,
     objects: Arc<Objects>,
     feedback: Arc<Feedback>,
-    shown: Arc<Shown>,
+    shown: Arc<ReservationCache>,
     made: watch::Receiver<Vec<Made>>,
     /// They end when it is dropped.
     tasks: JoinSet<()>,

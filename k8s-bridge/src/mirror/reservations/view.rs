@@ -5,7 +5,7 @@ use kube::ResourceExt;
 use kube::api::DynamicObject;
 use serde_json::Value;
 
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::objects::{Kind, Manager};
 
 /// One version of a Reservation that the API server has.

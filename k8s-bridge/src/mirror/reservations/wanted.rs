@@ -8,13 +8,13 @@ use holdfast_statemachine::{Ledger as Rows, Millis, Mode, Name, PoolId, Revision
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::feedback::Feedback;
-use crate::key::Key;
+use crate::events::feedback::Feedback;
+use crate::events::unlisted::Known;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::objects::Kind;
+use crate::objects::key::Key;
 use crate::status::{Refusal, Times, cut_message, refuse, reservation_status, time_of};
-use crate::term_ledger::TermLedger;
-use crate::unlisted::Known;
 use crate::watch::Cache;
 
 /// Who owns a Reservation. It is deleted together with its owner.

@@ -11,14 +11,14 @@ use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{Config, Error, Event, watcher};
 use tracing::{info, warn};
 
+use super::cache::Views;
 use super::requests;
-use super::shown::Views;
 use super::view::View;
 use super::writer::Reservations;
-use crate::key::Key;
 use crate::ledger::Ledger;
 use crate::objects::Kind;
-use crate::requests::{Pauses, cause, pause};
+use crate::objects::key::Key;
+use crate::requests::{Backoff, cause, pause};
 
 /// Objects on one page of a list.
 const PAGE: u32 = 500;
@@ -37,7 +37,7 @@ impl<L: Ledger> Reservations<L> {
     /// Follows them until their definition is deleted.
     async fn follow_while_defined(&self) {
         let config = Config::default().page_size(PAGE);
-        let events = watcher(requests::all(&self.objects.client), config).backoff(Pauses::default());
+        let events = watcher(requests::all(&self.objects.client), config).backoff(Backoff::default());
         let mut events = pin!(events);
         let mut listed = Views::new();
         while let Some(event) = events.next().await {

@@ -6,17 +6,17 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
+use super::cache::ReservationCache;
 use super::requests;
-use super::shown::Shown;
 use super::view::View;
 use super::wanted::{NotKnown, Owner, Wanted, wanted};
-use crate::feedback::Feedback;
-use crate::key::Key;
+use crate::events::feedback::Feedback;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::requests::Failure;
-use crate::requests::Budget;
+use crate::objects::key::Key;
+use crate::requests::RateLimit;
 use crate::status::{Observed, complete, is_newer_in, shows_reservation};
-use crate::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
 
 /// The most requests a second, and at once after a rest.
@@ -28,8 +28,8 @@ pub struct Reservations<L> {
     pub(super) objects: Arc<Objects>,
     pub(super) queues: Arc<WorkQueues>,
     pub(super) feedback: Arc<Feedback>,
-    pub(super) shown: Arc<Shown>,
-    budget: Budget,
+    pub(super) shown: Arc<ReservationCache>,
+    budget: RateLimit,
 }
 
 impl<L: Ledger> Reservations<L> {
@@ -40,7 +40,7 @@ impl<L: Ledger> Reservations<L> {
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
     ) -> Reservations<L> {
-        let (shown, budget) = (Arc::default(), Budget::new(RATE, RATE));
+        let (shown, budget) = (Arc::default(), RateLimit::new(RATE, RATE));
         Reservations { ledger, objects, queues, feedback, shown, budget }
     }
 

@@ -9,16 +9,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::diagnostics::report::{Report, State};
+use crate::events::feedback::Feedback;
 use crate::events::{self, Recorder};
-use crate::feedback::Feedback;
 use crate::gateway::{Findings, GatewayView};
 use crate::in_memory::{Api, InMemory, Made};
-use crate::key::Key;
-use crate::lane::Lane;
+use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Standalone, Writers};
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 use crate::objects::{Kind, Object};
-use crate::report::{Report, State};
-use crate::term_ledger::TermLedger;
 use crate::translate;
 use crate::watch::{Egresses, ExternalIpPools, IpPools, Objects, Watchable, WorkQueues};
 

@@ -7,10 +7,10 @@ mod status_rate;
 use http::Method;
 use serde_json::{Value, json};
 
+use crate::diagnostics::reasons::ConditionReason;
 use crate::in_memory::{has_event, sign};
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::objects::{FIELD_MANAGER, Kind};
-use crate::reasons::ConditionReason;
 use crate::status::Refusal;
 use fixture::{Fixture, egress, node, pool, writes};
 

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use tokio::time::{advance, timeout};
 
 use super::{Fixture, keep, on_node, set};
-use crate::key::Key;
-use crate::lane::Lane;
+use crate::diagnostics::reasons::EventReason;
 use crate::mirror::Feed;
-use crate::reasons::EventReason;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 use crate::reconcile::absence::SHOWN_AGAIN;
 use crate::watch::{Pods, StatefulSets};
 

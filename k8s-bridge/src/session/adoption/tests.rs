@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::Adoption;
+use crate::diagnostics::report::Report;
 use crate::events::Recorder;
-use crate::feedback::Feedback;
+use crate::events::feedback::Feedback;
 use crate::in_memory::{Api, InMemory, keep, sign};
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::reconcile::{Readiness, Reconciler, Services};
-use crate::report::Report;
-use crate::term_ledger::TermLedger;
 use crate::translate::annotations::POOLS;
 use crate::watch::{Egresses, ExternalIpPools, IpPools, Live, Nodes, Objects, Pods, StatefulSets};
 

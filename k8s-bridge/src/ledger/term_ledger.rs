@@ -9,8 +9,8 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Change, Command, Name, Rejection, Revision, Source};
 use tokio::sync::watch;
 
+use crate::diagnostics::trace::Trace;
 use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
-use crate::trace::Trace;
 
 /// This replica no longer leads, and its leader session is about to end.
 #[derive(Debug)]

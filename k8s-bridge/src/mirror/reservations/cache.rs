@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use holdfast_statemachine::Name;
 
 use super::view::View;
-use crate::key::Key;
+use crate::objects::key::Key;
 use crate::watch::is_newer;
 
 /// Reservations by StatefulSet.
@@ -14,9 +14,9 @@ pub type Views = BTreeMap<Key, Arc<View>>;
 
 /// The newest version known of every Reservation.
 #[derive(Debug, Default)]
-pub struct Shown(Mutex<Option<Views>>);
+pub struct ReservationCache(Mutex<Option<Views>>);
 
-impl Shown {
+impl ReservationCache {
     /// All of them. `None` while they are not known, because the API server has not listed them.
     pub fn all(&self) -> MutexGuard<'_, Option<Views>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

@@ -6,12 +6,12 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
 use super::live::Live;
-use crate::key::Key;
 use crate::objects::Kind;
+use crate::objects::key::Key;
 
 /// One thing that an informer has seen. Those of one kind come in the order of its watch.
 #[derive(Debug)]
-pub enum Sighting {
+pub enum WatchEvent {
     /// A version of an object, with its labels. The cache does not keep those of Pods.
     Version { live: Arc<Live>, labels: Labels },
     /// An object is no longer shown.

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
 
+use super::unlisted::Unlisted;
+use crate::diagnostics::report::Report;
 use crate::events::Recorder;
-use crate::key::Key;
-use crate::report::Report;
+use crate::objects::key::Key;
 use crate::status::Refusal;
-use crate::unlisted::Unlisted;
 
 /// The ways in which one leader session tells people something.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::problem::Problem;
+use super::problem::Problem;
 
 /// A value as YAML.
 pub fn to_yaml(value: &impl Serialize) -> Result<String, Problem> {

@@ -10,14 +10,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::fit::{self, Unfit};
 use super::group_lease::{GroupLease, RENEWAL};
+use super::prerequisites::{self, Unfit};
+use crate::diagnostics::reasons::EventReason;
+use crate::diagnostics::report::{Phase, Report};
 use crate::events::{self, Event, Recorder};
-use crate::key::Key;
 use crate::ledger::Ledger;
 use crate::objects::Kind;
-use crate::reasons::EventReason;
-use crate::report::{Phase, Report};
+use crate::objects::key::Key;
 use crate::requests::pause;
 use crate::watch::Objects;
 
@@ -60,7 +60,7 @@ pub async fn until_fit<L: Ledger>(
 pub async fn until_unfit(client: &Client, mode: Mode, period: Duration, report: &Report) -> Unfit {
     loop {
         sleep(period).await;
-        if let Err(unfit) = fit::check(client, mode, report).await {
+        if let Err(unfit) = prerequisites::check(client, mode, report).await {
             return unfit;
         }
     }
@@ -74,7 +74,7 @@ async fn check<L: Ledger>(
     report: &Report,
 ) -> Result<(), Unfit> {
     take(lease, report).await?;
-    fit::check(client, mode, report).await?;
+    prerequisites::check(client, mode, report).await?;
     match ledger.read(|ledger| ledger.tables().adoption().map(|row| row.mode)) {
         Some(recorded) if recorded != mode => Err(Unfit::OtherMode { recorded, asked: mode }),
         _ => Ok(()),

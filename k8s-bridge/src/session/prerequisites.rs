@@ -10,7 +10,7 @@ use tracing::warn;
 use super::antrea_controller::AntreaController;
 use super::group_lease::{self, Holder};
 use crate::crds;
-use crate::report::Report;
+use crate::diagnostics::report::Report;
 use crate::requests::{answered, or_absent, pause};
 
 /// Why the bridge cannot work with this Kubernetes API.

@@ -1,5 +1,7 @@
 //! The ledger, as the bridge sees it. The bridge knows no replicas, no log and no leader but through this trait.
 
+pub(crate) mod term_ledger;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Change, Command, Outcome, Rejection, Revision};
 use tokio::sync::watch;
 
-use crate::trace::Trace;
+use crate::diagnostics::trace::Trace;
 
 /// A replica of the ledger. Whoever runs replicas implements it.
 pub trait Ledger: Clone + Send + Sync + 'static {

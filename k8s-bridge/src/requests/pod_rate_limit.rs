@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use holdfast_statemachine::Name;
 use tokio::time::Instant;
 
-use super::budget::Budget;
+use super::rate_limit::RateLimit;
 
 /// The burst of one Namespace is what the rate of all statuses gives in so many seconds.
 const BURST: u64 = 64;
@@ -19,19 +19,19 @@ const BURST: u64 = 64;
 /// Each Namespace has a budget of its own, so that one that uses it up delays itself alone. A budget for all of them
 /// keeps etcd from filling up if many Namespaces do the same.
 #[derive(Debug)]
-pub struct PodsBudget {
+pub struct PodRateLimit {
     /// Bytes a second that all statuses have.
     rate: u64,
-    all: Budget,
+    all: RateLimit,
     /// Those that are not full.
-    namespaces: Mutex<BTreeMap<Name, Budget>>,
+    namespaces: Mutex<BTreeMap<Name, RateLimit>>,
 }
 
-impl PodsBudget {
+impl PodRateLimit {
     /// `rate` is that of all statuses, in bytes a second. A Namespace has half of it, and all of them have twice as much
     /// together.
-    pub fn new(rate: u64) -> PodsBudget {
-        PodsBudget { rate, all: Budget::new(rate * 2, rate * BURST * 4), namespaces: Mutex::default() }
+    pub fn new(rate: u64) -> PodRateLimit {
+        PodRateLimit { rate, all: RateLimit::new(rate * 2, rate * BURST * 4), namespaces: Mutex::default() }
     }
 
     /// From when a status of so many bytes may be written because Pods of these Namespaces wait for it. It is enough if
@@ -49,17 +49,17 @@ impl PodsBudget {
         let mut known = self.namespaces();
         known.retain(|_, budget| !budget.is_full(now));
         for namespace in namespaces {
-            let new = || Budget::new(self.rate / 2, self.rate * BURST);
+            let new = || RateLimit::new(self.rate / 2, self.rate * BURST);
             known.entry(namespace.clone()).or_insert_with(new).overdraw(now, bytes as u64);
         }
     }
 
-    /// See [`Budget::used`].
+    /// See [`RateLimit::used`].
     pub fn used(&self, now: Instant) -> f64 {
         self.all.used(now)
     }
 
-    fn namespaces(&self) -> MutexGuard<'_, BTreeMap<Name, Budget>> {
+    fn namespaces(&self) -> MutexGuard<'_, BTreeMap<Name, RateLimit>> {
         self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -73,7 +73,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     /// Writes a status of 1 MiB for a Namespace as often as it may for so long. Returns how often.
-    fn written(budget: &PodsBudget, begin: Instant, seconds: u64, namespaces: &[&str]) -> usize {
+    fn written(budget: &PodRateLimit, begin: Instant, seconds: u64, namespaces: &[&str]) -> usize {
         let (end, mut now, mut count) = (begin + Duration::from_secs(seconds), begin, 0);
         let namespaces: BTreeSet<Name> = namespaces.iter().map(|name| Name::from(*name)).collect();
         loop {
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_namespace_that_uses_up_its_budget_delays_itself_alone() {
-        let budget = PodsBudget::new(512 << 10);
+        let budget = PodRateLimit::new(512 << 10);
         let begin = Instant::now();
         // 32 MiB at once, and then 1 MiB every 4 s.
         let count = written(&budget, begin, 602, &["loop"]);
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn many_namespaces_together_have_a_bound_too() {
-        let budget = PodsBudget::new(512 << 10);
+        let budget = PodRateLimit::new(512 << 10);
         let begin = Instant::now();
         // Every 6 s another Namespace begins, with a budget that is full.
         let turn = |turn: u64| written(&budget, begin + Duration::from_secs(6 * turn), 6, &[&turn.to_string()]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::budget::Budget;
+use super::rate_limit::RateLimit;
 
 /// The burst is what the rate gives in so many seconds.
 const BURST: u64 = 8;
@@ -21,16 +21,20 @@ const SHARE: u64 = 8;
 /// Small statuses never wait for large ones: they wait only for each other, and for that they have half of the rate.
 /// What they use is missing from what is left for large ones, which thus have the other half at least.
 #[derive(Debug)]
-pub struct ByteBudget {
+pub struct ByteRateLimit {
     rate: u64,
-    all: Budget,
-    small: Budget,
+    all: RateLimit,
+    small: RateLimit,
 }
 
-impl ByteBudget {
+impl ByteRateLimit {
     /// `rate` bytes a second.
-    pub fn new(rate: u64) -> ByteBudget {
-        ByteBudget { rate, all: Budget::new(rate, rate * BURST), small: Budget::new(rate / 2, rate / 2 * BURST) }
+    pub fn new(rate: u64) -> ByteRateLimit {
+        ByteRateLimit {
+            rate,
+            all: RateLimit::new(rate, rate * BURST),
+            small: RateLimit::new(rate / 2, rate / 2 * BURST),
+        }
     }
 
     /// Takes the bytes of one status. It may be written from the returned time on.
@@ -47,7 +51,7 @@ impl ByteBudget {
         }
     }
 
-    /// See [`Budget::used`].
+    /// See [`RateLimit::used`].
     pub fn used(&self, now: Instant) -> f64 {
         self.all.used(now)
     }
@@ -66,7 +70,7 @@ mod tests {
 
     #[test]
     fn small_statuses_never_wait_for_large_ones() {
-        let budget = ByteBudget::new(512 << 10);
+        let budget = ByteRateLimit::new(512 << 10);
         let now = Instant::now();
         let seconds = |at: Instant| (at - now).as_secs();
         // The burst of 4 MiB goes at once. After it, 1 MiB takes 2 s.
@@ -81,7 +85,7 @@ mod tests {
 
     #[test]
     fn the_larger_a_status_the_longer_the_time_between_two_writes() {
-        let budget = ByteBudget::new(512 << 10);
+        let budget = ByteRateLimit::new(512 << 10);
         let paces = [KIB, 64 * KIB, 256 * KIB, KIB * KIB].map(|bytes| budget.pace(bytes).as_millis());
         assert_eq!(paces, [15, 1_000, 4_000, 16_000]);
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-use crate::key::Key;
+use crate::objects::key::Key;
 
 /// The objects whose last write failed. Each stays until it shows what it should, or is gone.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -10,7 +10,7 @@ use crate::objects::{AppliedTo, Bandwidth};
 /// of the types and maps are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Rest {
+pub(crate) struct OpaqueFields {
     /// Whose traffic.
     #[serde(default)]
     pub(crate) applied_to: AppliedTo,
@@ -19,14 +19,14 @@ pub(crate) struct Rest {
     pub(crate) bandwidth: Option<Bandwidth>,
 }
 
-impl Rest {
+impl OpaqueFields {
     /// The canonical text.
     pub(crate) fn to_text(&self) -> Name {
         serde_json::to_string(self).expect("texts in maps with text keys are JSON").into()
     }
 
     /// Reads the text; what is none of ours (an Egress declared without Kubernetes) selects nothing.
-    pub(crate) fn from_text(text: &str) -> Rest {
+    pub(crate) fn from_text(text: &str) -> OpaqueFields {
         serde_json::from_str(text).unwrap_or_default()
     }
 }
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn equal_content_has_equal_text_and_an_empty_selector_is_not_a_missing_one() {
-        let read = |text| serde_json::from_str::<Rest>(text).expect("reads");
+        let read = |text| serde_json::from_str::<OpaqueFields>(text).expect("reads");
         let one = read(
             r#"{"bandwidth": {"burst": "2M", "rate": "1M"}, "appliedTo": {"podSelector": {"matchLabels": {"b": "1", "a": "2"}}}}"#,
         );
@@ -49,7 +49,7 @@ mod tests {
         assert_eq!((&*one.to_text(), &*other.to_text()), (text, text));
         let empty = read(r#"{"appliedTo": {"podSelector": {}}}"#);
         assert_eq!(&*empty.to_text(), r#"{"appliedTo":{"podSelector":{}}}"#);
-        assert_eq!(Rest::from_text(&empty.to_text()), empty);
-        assert_eq!(&*Rest::from_text("").to_text(), r#"{"appliedTo":{}}"#);
+        assert_eq!(OpaqueFields::from_text(&empty.to_text()), empty);
+        assert_eq!(&*OpaqueFields::from_text("").to_text(), r#"{"appliedTo":{}}"#);
     }
 }

@@ -7,8 +7,8 @@ use holdfast_statemachine::Name;
 
 use super::groups::Overlaps;
 use super::view::GatewayView;
-use crate::key::Key;
 use crate::objects::Kind;
+use crate::objects::key::Key;
 use crate::status::Realisations;
 use crate::watch::{Objects, WorkQueues};
 

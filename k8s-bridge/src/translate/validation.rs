@@ -7,9 +7,9 @@ use holdfast_statemachine::{Action, Name};
 
 use super::annotations::{self, Fault, Site};
 use super::translated::{Translated, Warning};
+use crate::diagnostics::reasons::EventReason;
+use crate::objects::problem::FieldProblem;
 use crate::objects::{Kind, LabelSelector, Namespace, Object, ObjectRef};
-use crate::problem::FieldProblem;
-use crate::reasons::EventReason;
 
 /// Collects the problems and warnings of one object, so that all of them are told at once.
 pub(super) struct Diagnostics {

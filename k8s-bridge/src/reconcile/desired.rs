@@ -7,16 +7,16 @@ use holdfast_statemachine::{Action, Name, Source};
 use jiff::Timestamp;
 
 use super::reconciler::Reconciler;
-use crate::key::Key;
 use crate::ledger::Ledger;
+use crate::objects::key::Key;
+use crate::objects::problem::FieldProblem;
 use crate::objects::{Kind, Object};
-use crate::problem::FieldProblem;
 use crate::status::{addresses_were_chosen, drop_replaced_choices};
 use crate::translate::{self, Accepted};
 use crate::watch::Live;
 
 /// What one object asks for.
-pub struct Asked {
+pub struct Desired {
     /// The object's key.
     pub key: Key,
     /// The object. `None` if the action deletes what the ledger holds for an object that is gone.
@@ -35,7 +35,7 @@ impl<L: Ledger> Reconciler<L> {
     /// which may still run. The ledger must know these before it learns anything else.
     ///
     /// Objects of which neither the cache nor a seen deletion tells anything are queued as unproven.
-    pub(super) async fn asked(&self, keys: Vec<Key>) -> (Vec<LosePod>, Vec<Asked>) {
+    pub(super) async fn asked(&self, keys: Vec<Key>) -> (Vec<LosePod>, Vec<Desired>) {
         let mut asked = Vec::new();
         let mut lost = Vec::new();
         let mut unproven = Vec::new();
@@ -60,7 +60,7 @@ impl<L: Ledger> Reconciler<L> {
                         if self.ledger.recorded(&object).is_some_and(|recorded| recorded != uid) {
                             unproven.push(key.clone());
                         }
-                        asked.push(Asked { key, live: None, action: deletion(object, uid), unread: Vec::new() });
+                        asked.push(Desired { key, live: None, action: deletion(object, uid), unread: Vec::new() });
                     }
                     (Some(_), None) => unproven.push(key),
                     (None, _) => self.forget(&key),
@@ -100,7 +100,7 @@ impl<L: Ledger> Reconciler<L> {
 
     /// Whether a Pod names its addresses itself, and its ordinal has others. It was made from a newer template than the
     /// ledger knows. If it were bound first, it would seem to use the address that its StatefulSet gives up next.
-    fn follows_its_set(&self, asked: &Asked) -> bool {
+    fn follows_its_set(&self, asked: &Desired) -> bool {
         let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, ordinal)), .. }), .. }) =
             &asked.action
         else {
@@ -112,7 +112,7 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Whether a Pod follows its StatefulSet, whose command waits until the API server has been asked for Pods.
-    pub(super) fn waits_for_its_set(&self, asked: &Asked) -> bool {
+    pub(super) fn waits_for_its_set(&self, asked: &Desired) -> bool {
         let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, _)), .. }), .. }) = &asked.action
         else {
             return false;
@@ -120,15 +120,15 @@ impl<L: Ledger> Reconciler<L> {
         self.pod_checks.has_question(&Key::stateful_set(id)) && self.follows_its_set(asked)
     }
 
-    fn asked_by(&self, key: Key, live: Arc<Live>) -> Option<Asked> {
+    fn asked_by(&self, key: Key, live: Arc<Live>) -> Option<Desired> {
         if let Some((action, unread)) = self.action(&key, &live) {
-            return Some(Asked { key, live: Some(live), action, unread });
+            return Some(Desired { key, live: Some(live), action, unread });
         }
         // The object may have taken the name of one that is gone, and for which the ledger still holds something.
         let object = key.object()?;
         // An Attach may have been applied since `is_behind` looked. The feed then queues the Pod again.
         let gone = self.ledger.recorded(&object).filter(|uid| *uid != live.uid && !self.holds_itself(&key, uid))?;
-        Some(Asked { key, live: None, action: deletion(object, gone), unread: Vec::new() })
+        Some(Desired { key, live: None, action: deletion(object, gone), unread: Vec::new() })
     }
 
     /// The action that an object asks for, and its annotations that cannot be read. An object that cannot be read or
@@ -191,7 +191,7 @@ fn deletion(object: ObjectId, uid: Name) -> Action {
 
 /// Objects go kind by kind, and within a kind in the order of their creation. Pods that follow their StatefulSets go
 /// right after these. Deletions go last and kind by kind in the opposite order, Egresses first and pools last.
-fn order(asked: &Asked, follows_its_set: bool) -> (bool, i64, Option<Timestamp>, Key) {
+fn order(asked: &Desired, follows_its_set: bool) -> (bool, i64, Option<Timestamp>, Key) {
     let is_deletion = asked.live.is_none();
     let kind = if follows_its_set { Kind::StatefulSet as i64 * 2 + 1 } else { asked.key.kind as i64 * 2 };
     let created = asked.live.as_ref().and_then(|live| live.object.as_ref().ok()?.metadata().creation_timestamp);

@@ -1,4 +1,4 @@
-//! What is wrong with what was given.
+//! Validation errors: the file, the object, the field, its value, and what is allowed.
 
 use std::fmt::{self, Write as _};
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::object_ref::ObjectRef;
+use super::object_ref::ObjectRef;
 
 /// Where an object was read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::row::PodRef;
 
-use crate::key::Key;
+use crate::objects::key::Key;
+use crate::objects::static_pod;
 use crate::objects::{Kind, Object};
 use crate::requests::answered;
-use crate::static_pod;
 use crate::translate::{self, PodWish};
 use crate::watch::{Live, Objects};
 

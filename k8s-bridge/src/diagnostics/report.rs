@@ -7,11 +7,11 @@ use holdfast_statemachine::row::AdoptionRow;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-pub use crate::failures::Failures;
-use crate::key::Key;
-use crate::lane::Lane;
-use crate::metrics::Metrics;
+pub use super::failures::Failures;
+use super::metrics::Metrics;
 use crate::objects::Kind;
+use crate::objects::key::Key;
+use crate::objects::lane::Lane;
 
 /// The state of this replica's bridge. All parts of the bridge write it. It outlives the leader sessions.
 #[derive(Debug, Default)]

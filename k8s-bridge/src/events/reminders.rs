@@ -12,12 +12,12 @@ use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Millis, Source};
 use jiff::Timestamp;
 
+use super::feedback::Feedback;
+use crate::diagnostics::reasons::EventReason;
 use crate::events::{Event, last_due, waits};
-use crate::feedback::Feedback;
-use crate::key::Key;
 use crate::ledger::Ledger;
-use crate::reasons::EventReason;
-use crate::term_ledger::TermLedger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::watch::Objects;
 
 /// How far a new leader looks back. It is the longest time between two looks of the former one.
@@ -116,10 +116,10 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::diagnostics::reasons::ConditionReason;
+    use crate::diagnostics::report::Report;
     use crate::events::{Recorder, Unwritten};
     use crate::in_memory::{Api, InMemory};
-    use crate::reasons::ConditionReason;
-    use crate::report::Report;
     use crate::status::Refusal;
     use crate::translate::annotations::POOLS;
     use crate::watch::{IpPools, StatefulSets, Watchable};

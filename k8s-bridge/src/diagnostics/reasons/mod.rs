@@ -1,4 +1,4 @@
-//! The words by which programs recognise what people are told: reasons of Events, types and reasons of conditions.
+//! Event reasons, and condition types and reasons.
 //!
 //! `docs/conditions-and-events.md` says what each means and what to do. A test compares that page with this folder, and
 //! with the codes of the ledger that conditions pass on.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// Allows a burst, and then so much each second: of requests, or of bytes. Each taker gets the time from which it may
 /// send its request.
 #[derive(Debug)]
-pub struct Budget {
+pub struct RateLimit {
     rate: u64,
     /// The time in which a whole burst comes back.
     burst: Duration,
@@ -16,10 +16,10 @@ pub struct Budget {
     full_at: Mutex<Option<Instant>>,
 }
 
-impl Budget {
+impl RateLimit {
     /// `rate` units a second, and `burst` of them at once.
-    pub fn new(rate: u64, burst: u64) -> Budget {
-        Budget { rate, burst: time_of(burst, rate), full_at: Mutex::new(None) }
+    pub fn new(rate: u64, burst: u64) -> RateLimit {
+        RateLimit { rate, burst: time_of(burst, rate), full_at: Mutex::new(None) }
     }
 
     /// Takes one request. It may be sent from the returned time on.
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_burst_goes_at_once_and_then_one_request_each_period() {
-        let budget = Budget::new(10, 3);
+        let budget = RateLimit::new(10, 3);
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
         let times: Vec<Instant> = (0..5).map(|_| budget.take(begin)).collect();
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn overuse_delays_later_takers_for_one_burst_at_most() {
-        let budget = Budget::new(10, 20);
+        let budget = RateLimit::new(10, 20);
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
         budget.overdraw(begin, 25);
