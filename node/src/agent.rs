@@ -11,15 +11,15 @@ use holdfast_cni::Directory;
 use tokio::net::{TcpListener, UnixDatagram, UnixListener};
 use tokio::task::JoinSet;
 
-use crate::adds::Adds;
+use crate::controller::{Controller, Replicas};
+use crate::egress::{self, GatewayOptions};
 use crate::files::{self, at};
-use crate::gateway::{self, GatewayOptions};
-use crate::group::{Group, Replicas};
 use crate::health::Health;
-use crate::host::{Claim, hardware};
-use crate::install::{Installation, Task};
-use crate::journal::Journal;
-use crate::session::Session;
+use crate::ipam::add::Adds;
+use crate::ipam::host::{Claim, hardware};
+use crate::ipam::install::{Installation, Task};
+use crate::ipam::journal::Journal;
+use crate::ipam::sync::JournalSync;
 
 /// What whoever starts the agent decides.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Options {
 /// Takes all that the Egress gateway has made out of the kernel. This is refused while an agent runs.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     let _alone = Claim::take(run_dir, "boot")?;
-    gateway::cleanup()
+    egress::cleanup()
 }
 
 /// Runs the agent until it cannot go on, or until `stop` resolves. It may also be killed at any moment: that costs only
@@ -67,10 +67,10 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
     let agent = AgentId { node, machine: machine.id.clone() + &hardware(), boot: boot.id.clone() };
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
         let give_up = std::future::ready(Duration::ZERO);
-        gateway::run(options, replicas.clone(), agent.clone(), run_dir.clone(), Arc::default(), give_up).await?;
-        gateway::cleanup()?;
+        egress::run(options, replicas.clone(), agent.clone(), run_dir.clone(), Arc::default(), give_up).await?;
+        egress::cleanup()?;
     }
-    let group = Arc::new(Group::new(replicas.clone(), agent.clone())?);
+    let group = Arc::new(Controller::new(replicas.clone(), agent.clone())?);
     let journal = Arc::new(Journal::open(Directory(data_dir), boot.id.clone())?);
     let health = Arc::new(Health::new(journal.clone(), gateway.as_ref().map(|_| Arc::default())));
     let (socket, bell) = (journal.directory.socket(), journal.directory.bell());
@@ -98,11 +98,11 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
             stop.await;
             last_lease
         };
-        gateway::run(options, replicas, agent, run_dir, state, stop).await
+        egress::run(options, replicas, agent, run_dir, state, stop).await
     };
     // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
     let session = async {
-        Session { group, journal, health, installation }.run(bell).await;
+        JournalSync { group, journal, health, installation }.run(bell).await;
         // A DaemonSet would start an agent again that has ended.
         std::future::pending().await
     };

@@ -19,8 +19,8 @@ use prometheus_client::registry::{Registry, Unit};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::gateway;
-use crate::journal::Journal;
+use crate::egress;
+use crate::ipam::journal::Journal;
 
 /// How the agent is doing.
 pub struct Health {
@@ -29,14 +29,14 @@ pub struct Health {
     /// Why the agent is not ready.
     pub trouble: watch::Sender<Option<String>>,
     /// The Egress gateway, if it is on.
-    pub gateway: Option<Arc<gateway::State>>,
+    pub gateway: Option<Arc<egress::State>>,
     journal: Arc<Journal>,
     adds: Family<[(&'static str, &'static str); 1], Counter>,
     add_seconds: Histogram,
 }
 
 impl Health {
-    pub fn new(journal: Arc<Journal>, gateway: Option<Arc<gateway::State>>) -> Health {
+    pub fn new(journal: Arc<Journal>, gateway: Option<Arc<egress::State>>) -> Health {
         Health {
             has_session: AtomicBool::new(false),
             trouble: watch::Sender::new(Some("the agent is starting".to_owned())),

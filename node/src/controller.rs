@@ -1,0 +1,150 @@
+//! The group, as the agent asks it.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use holdfast_api::{Access, Client, ClientError, v1};
+use holdfast_cni::{Add, Address, AttachmentId, Pod, Record};
+
+use crate::files::at;
+
+/// How long one replica may take. A leader answers within 2 s, even if it waits for something.
+pub const ANSWER: Duration = Duration::from_secs(3);
+/// The most ends of one call.
+pub const DETACH_MAX: usize = 64;
+
+/// How the replicas are reached.
+#[derive(Clone, Debug)]
+pub struct Replicas {
+    /// All of them as `host:port`, because only the leader answers.
+    pub endpoints: Vec<String>,
+    /// The certificates, whose files are read again with each heartbeat.
+    pub access: Access,
+    /// The file with the Node's token, which is read again too.
+    pub token_file: Option<PathBuf>,
+}
+
+impl Replicas {
+    pub(crate) fn token(&self) -> io::Result<Option<String>> {
+        let read = |file: &PathBuf| std::fs::read_to_string(file).map(|text| text.trim().to_owned()).map_err(at(file));
+        self.token_file.as_ref().map(read).transpose()
+    }
+
+    pub(crate) fn client(&self, token: Option<String>) -> io::Result<Arc<Client>> {
+        let client = Client::with_access(&self.endpoints, &Access { token, ..self.access.clone() });
+        let timeout = self.endpoints.iter().map(|_| ANSWER).sum();
+        Ok(Arc::new(client.map_err(io::Error::other)?.with_timeout(timeout)))
+    }
+}
+
+/// Why the group did not do something.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Undone {
+    /// It gave no answer to the question.
+    #[error("Holdfast's replicas cannot be asked: {0}")]
+    Away(String),
+    /// Something is on its way.
+    #[error("{0}")]
+    NotYet(String),
+    /// It said no.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<ClientError> for Undone {
+    fn from(error: ClientError) -> Undone {
+        match error {
+            ClientError::Refused { .. } | ClientError::Invalid { .. } => Undone::Refused(error.to_string()),
+            // A token that has expired, or a full disk, says nothing of an attachment.
+            _ => Undone::Away(error.to_string()),
+        }
+    }
+}
+
+/// The group, for the agent of one Node.
+pub struct Controller {
+    replicas: Replicas,
+    agent: v1::AgentId,
+    /// The token that was read last, and the client that shows it.
+    client: Mutex<(Option<String>, Arc<Client>)>,
+}
+
+impl Controller {
+    pub fn new(replicas: Replicas, agent: v1::AgentId) -> io::Result<Controller> {
+        let token = replicas.token()?;
+        let client = Mutex::new((token.clone(), replicas.client(token)?));
+        Ok(Controller { replicas, agent, client })
+    }
+
+    /// Reads the token and the certificates again. After an error, the former ones stay in use.
+    pub fn refresh(&self) -> io::Result<()> {
+        let token = self.replicas.token()?;
+        if self.lock().0 != token {
+            *self.lock() = (token.clone(), self.replicas.client(token)?);
+        }
+        let credentials = self.replicas.access.credentials.as_ref();
+        credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))
+    }
+
+    /// Returns the Node's attachments in the ledger, unless there are as many as expected.
+    pub async fn heartbeat(&self, expected: Option<usize>) -> Result<Option<Vec<Record>>, Undone> {
+        let request = v1::HeartbeatRequest { agent: Some(self.agent.clone()), recorded: expected.map(|it| it as u64) };
+        let answer = self.client().heartbeat(request).await?;
+        Ok(answer.listed.then(|| answer.attachments.into_iter().filter_map(record).collect()))
+    }
+
+    /// `in_use`: the sandbox has the requested addresses already.
+    pub async fn attach(&self, add: &Add, in_use: bool) -> Result<Vec<Address>, Undone> {
+        let Add { id, pod, network, netns, pools, requested } = add.clone();
+        let Pod { namespace: pod_namespace, name: pod_name, uid: pod_uid } = pod;
+        let sandbox = Some(v1::Sandbox { id: Some(sandbox_id(&id)), network, pod_namespace, pod_name, pod_uid, netns });
+        let (agent, asked) = (Some(self.agent.clone()), requested.iter().map(ToString::to_string).collect());
+        let answer =
+            self.client().attach(v1::AttachRequest { agent, sandbox, pools, addresses: asked, in_use }).await?;
+        if answer.addresses.is_empty() {
+            return Err(Undone::NotYet(answer.waits_for));
+        }
+        addresses(&answer.addresses).ok_or_else(|| Undone::Away(format!("the answer makes no sense: {answer:?}")))
+    }
+
+    pub async fn detach(&self, ids: &[AttachmentId]) -> Result<(), Undone> {
+        let request = v1::DetachRequest { agent: Some(self.agent.clone()), ids: ids.iter().map(sandbox_id).collect() };
+        self.client().detach(request).await?;
+        Ok(())
+    }
+
+    pub async fn leave(&self) -> Result<(), Undone> {
+        self.client().leave(v1::LeaveRequest { agent: Some(self.agent.clone()) }).await?;
+        Ok(())
+    }
+
+    fn client(&self) -> Arc<Client> {
+        self.lock().1.clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (Option<String>, Arc<Client>)> {
+        self.client.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn sandbox_id(id: &AttachmentId) -> v1::SandboxId {
+    v1::SandboxId { container: id.container().to_owned(), interface: id.interface().to_owned() }
+}
+
+fn addresses(messages: &[v1::InterfaceAddress]) -> Option<Vec<Address>> {
+    let read = |it: &v1::InterfaceAddress| {
+        Some(Address { address: it.address.parse().ok()?, gateway: it.gateway.parse().ok()? })
+    };
+    messages.iter().map(read).collect()
+}
+
+/// `None` for an attachment that no agent can have made.
+fn record(message: v1::heartbeat_response::Recorded) -> Option<Record> {
+    let v1::Sandbox { id, network, pod_namespace: namespace, pod_name: name, pod_uid: uid, netns } = message.sandbox?;
+    let id = id.and_then(|id| AttachmentId::new(&id.container, &id.interface).ok())?;
+    let add = Add { id, pod: Pod { namespace, name, uid }, network, netns, pools: Vec::new(), requested: Vec::new() };
+    let addresses = addresses(&message.addresses)?;
+    Some(Record { add, addresses, boot: message.boot, began: SystemTime::now(), recorded: true })
+}

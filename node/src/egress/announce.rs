@@ -1,0 +1,118 @@
+//! How a Node takes an address on its LAN: it asks whether anybody has it, and then tells everybody.
+
+use std::time::{Duration, Instant};
+
+use holdfast_announce::{Frame, frame};
+
+use crate::netlink::ip::Mac;
+
+/// How many probes are sent, and how many announcements.
+const TIMES: u8 = 3;
+/// How long an answer to each probe may take.
+const PROBE: Duration = Duration::from_millis(50);
+/// The pause between announcements.
+const ANNOUNCEMENT: Duration = Duration::from_millis(200);
+/// The pause after another host has claimed the address.
+const CONFLICT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// So many probes are still to be sent.
+    Probing(u8),
+    /// Nobody else has the address, so it may be installed.
+    Clear,
+    /// It is installed, and so many announcements are still to be sent.
+    Carried(u8),
+}
+
+pub struct Claim {
+    pub epoch: u64,
+    pub phase: Phase,
+    /// Where frames are sent. There is none for a static address, and before the Node has looked for one.
+    pub interface: Option<String>,
+    /// Why the address is not carried. It stays while the Node tries again.
+    pub obstacle: Option<String>,
+    /// No frame is sent before this.
+    next: Instant,
+}
+
+impl Claim {
+    pub const PROBING: Phase = Phase::Probing(TIMES);
+    pub const CARRIED: Phase = Phase::Carried(TIMES);
+
+    pub fn new(epoch: u64, phase: Phase, now: Instant) -> Claim {
+        Claim { epoch, phase, interface: None, obstacle: None, next: now }
+    }
+
+    pub fn is_carried(&self) -> bool {
+        matches!(self.phase, Phase::Carried(_))
+    }
+
+    pub fn may_be_installed(&self) -> bool {
+        !matches!(self.phase, Phase::Probing(_))
+    }
+
+    /// When [`advance`](Claim::advance) has something to do.
+    pub fn due(&self) -> Option<Instant> {
+        (self.interface.is_some() && !matches!(self.phase, Phase::Clear | Phase::Carried(0))).then_some(self.next)
+    }
+
+    /// The frame to send now.
+    pub fn advance(&mut self, now: Instant) -> Option<Frame> {
+        self.due().filter(|due| *due <= now)?;
+        let (phase, pause, frame): (_, _, Option<Frame>) = match self.phase {
+            Phase::Probing(0) | Phase::Clear => (Phase::Clear, Duration::ZERO, None),
+            Phase::Probing(left) => (Phase::Probing(left - 1), PROBE, Some(frame::probe)),
+            Phase::Carried(left @ 2..) => (Phase::Carried(left - 1), ANNOUNCEMENT, Some(frame::announcement)),
+            Phase::Carried(_) => (Phase::Carried(0), CONFLICT, Some(frame::announcement)),
+        };
+        (self.phase, self.next) = (phase, now + pause);
+        frame
+    }
+
+    /// Another host says that it has the address.
+    pub fn hear(&mut self, mac: Mac, now: Instant) {
+        if let Phase::Carried(left) = self.phase {
+            self.phase = Phase::Carried(left.max(1));
+        } else {
+            let mac = mac.map(|octet| format!("{octet:02x}")).join(":");
+            self.obstruct(format!("the host with the MAC address {mac} answers for it"), now);
+        }
+    }
+
+    pub fn obstruct(&mut self, why: String, now: Instant) {
+        (self.phase, self.obstacle, self.next) = (Claim::PROBING, Some(why), now + CONFLICT);
+    }
+}
+
+#[test]
+fn an_address_is_announced_three_times_and_again_when_another_host_claims_it() {
+    let start = Instant::now();
+    let mut claim = Claim { interface: Some("eth0".to_owned()), ..Claim::new(1, Claim::CARRIED, start) };
+    let mut sent = Vec::new();
+    for millis in 0..=5_000 {
+        let now = start + Duration::from_millis(millis);
+        if millis == 3_000 {
+            claim.hear([2, 0, 0, 0, 0, 0xab], now);
+        }
+        sent.extend(claim.advance(now).map(|_| millis));
+    }
+    assert_eq!(sent, [0, 200, 400, 3_000]);
+}
+
+#[test]
+fn an_address_is_clear_after_three_probes_that_nobody_answers() {
+    let start = Instant::now();
+    let mut claim = Claim { interface: Some("eth0".to_owned()), ..Claim::new(1, Claim::PROBING, start) };
+    let mut sent = Vec::new();
+    for millis in 0..=1_260 {
+        let now = start + Duration::from_millis(millis);
+        assert!(!claim.may_be_installed(), "at {millis} ms");
+        if millis == 110 {
+            claim.hear([2, 0, 0, 0, 0, 0xab], now);
+        }
+        sent.extend(claim.advance(now).map(|_| millis));
+    }
+    assert_eq!((sent, claim.phase), (vec![0, 50, 100, 1_110, 1_160, 1_210], Phase::Clear));
+    assert!(claim.obstacle.is_some_and(|why| why.contains("02:00:00:00:00:ab")));
+}

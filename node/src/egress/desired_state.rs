@@ -1,0 +1,79 @@
+//! What the leaders have told this Node, in sum.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+
+use holdfast_api::v1;
+use ipnet::IpNet;
+
+use crate::netlink::conntrack::Connection;
+
+#[derive(Default)]
+pub struct DesiredState {
+    pub assignments: BTreeMap<IpAddr, v1::Assignment>,
+    /// The connections of addresses that another Node has just given up.
+    pub hand_overs: BTreeMap<IpAddr, Vec<Connection>>,
+    pub nodes: BTreeMap<String, Vec<IpAddr>>,
+    pub networks: Vec<IpNet>,
+    pub pools: Vec<IpNet>,
+    pub routes: BTreeMap<IpAddr, v1::PodRoute>,
+    /// Whether a leader has sent all routes. The topology comes no later.
+    pub has_routes: bool,
+}
+
+impl DesiredState {
+    pub fn add(&mut self, order: v1::NodeOrder) {
+        if let Some(assignments) = order.assignments {
+            self.assignments = by_address(assignments.items, |it| &it.address).collect();
+        }
+        for (address, hand_over) in by_address(order.hand_overs, |it| &it.address) {
+            self.hand_overs
+                .insert(address, hand_over.connections.iter().filter_map(|it| connection(address, it)).collect());
+        }
+        if let Some(topology) = order.topology {
+            self.nodes = topology.nodes.into_iter().map(|node| (node.name, parsed(&node.addresses))).collect();
+            (self.networks, self.pools) = (parsed(&topology.networks), parsed(&topology.pools));
+        }
+        if order.all_routes {
+            (self.routes, self.has_routes) = (BTreeMap::new(), true);
+        }
+        for address in parsed::<IpAddr>(&order.ended_routes) {
+            self.routes.remove(&address);
+        }
+        self.routes.extend(by_address(order.routes, |it| &it.address));
+    }
+}
+
+pub fn by_address<T>(items: impl IntoIterator<Item = T>, address: fn(&T) -> &str) -> impl Iterator<Item = (IpAddr, T)> {
+    items.into_iter().filter_map(move |item| Some((address(&item).parse().ok()?, item)))
+}
+
+fn parsed<T: FromStr>(texts: &[String]) -> Vec<T> {
+    texts.iter().filter_map(|text| text.parse().ok()).collect()
+}
+
+fn connection(address: IpAddr, message: &v1::TrackedConnection) -> Option<Connection> {
+    let server = message.server.parse().ok()?;
+    Some(Connection {
+        protocol: message.protocol.try_into().ok()?,
+        client: message.pod.parse().ok()?,
+        asked: server,
+        source: SocketAddr::new(address, message.source_port.try_into().ok()?),
+        server,
+        timeout_seconds: message.timeout_seconds,
+        tcp_state: message.tcp_state.try_into().ok()?,
+    })
+}
+
+/// A connection as the next Egress Node will see it, which is after the DNAT of the Pod's Node.
+pub fn tracked(connection: &Connection) -> v1::TrackedConnection {
+    v1::TrackedConnection {
+        protocol: connection.protocol.into(),
+        pod: connection.client.to_string(),
+        server: connection.server.to_string(),
+        source_port: connection.source.port().into(),
+        timeout_seconds: connection.timeout_seconds,
+        tcp_state: connection.tcp_state.into(),
+    }
+}

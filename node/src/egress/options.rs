@@ -1,0 +1,61 @@
+//! What whoever starts the agent decides about the gateway.
+
+use std::time::Duration;
+
+use ipnet::IpNet;
+
+/// How a Node carries Egress traffic.
+#[derive(Clone, Debug)]
+pub struct GatewayOptions {
+    /// The interface of Egress addresses that lie in no interface's subnet.
+    pub interface: Option<String>,
+    /// More destinations to which traffic is left alone.
+    pub except: Vec<IpNet>,
+    /// Whether the outbound traffic of a Pod is dropped until the leader has named the Pod.
+    pub drops_unknown_pods: bool,
+    /// Whether the agent renews its lease by itself while no leader answers.
+    pub keeps_without_quorum: bool,
+    /// The lease that an agent leaves to its successor. With zero it gives its addresses up.
+    pub restart_lease: Duration,
+    /// The UDP port of the tunnel, the same on all Nodes.
+    pub tunnel_port: u16,
+    /// The tunnel's VXLAN network identifier, the same on all Nodes.
+    pub tunnel_vni: u32,
+    /// The bits of a packet's mark that are the agent's: at least three, side by side.
+    pub mark_mask: u32,
+    /// The first of the agent's routing tables.
+    pub route_table: u32,
+    /// The priority of the agent's routing rules.
+    pub rule_priority: u32,
+    /// The priority at which packets are judged before routing. DNAT has -100, and must come first.
+    pub hook_priority: i32,
+}
+
+/// A way that a packet takes. Each has a mark, and some have a routing table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RouteClass(pub u32);
+
+impl RouteClass {
+    /// To another Node.
+    pub const TUNNEL: RouteClass = RouteClass(0);
+    /// Out of the cluster, by the Node's own routes.
+    pub const DIRECT: RouteClass = RouteClass(1);
+    /// From a bridged Pod to its own LAN.
+    pub const BRIDGED: RouteClass = RouteClass(2);
+}
+
+impl GatewayOptions {
+    /// Marks count down from the mask, because others favour small ones.
+    pub(super) fn mark(&self, way: RouteClass) -> u32 {
+        self.mark_mask - (way.0 << self.mark_mask.trailing_zeros())
+    }
+
+    pub(super) fn table(&self, way: RouteClass) -> u32 {
+        self.route_table + way.0
+    }
+
+    /// The ways that are left for the gateways of pools.
+    pub(super) fn spare_classes(&self) -> impl Iterator<Item = RouteClass> {
+        (RouteClass::BRIDGED.0 + 1..self.mark_mask >> self.mark_mask.trailing_zeros()).map(RouteClass)
+    }
+}

@@ -1,0 +1,120 @@
+//! What becomes of each Pod's traffic on this Node.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use ipnet::IpNet;
+
+use super::desired_state::DesiredState;
+use super::options::GatewayOptions;
+use super::routing::{Exit, uplinks};
+use crate::netlink::ip::Networks;
+use crate::netlink::network::{Link, Network};
+
+/// Link-local, multicast and broadcast destinations.
+const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "ff00::/8"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Bypass,
+    Drop,
+    /// It goes to its Egress Node.
+    Tunnel,
+    /// It leaves from here, with this source.
+    Snat(IpAddr),
+}
+
+pub struct Pod<'a> {
+    pub route: &'a v1::PodRoute,
+    pub is_local: bool,
+    pub verdict: Verdict,
+}
+
+pub struct Plan<'a> {
+    pub options: &'a GatewayOptions,
+    pub orders: &'a DesiredState,
+    pub network: &'a Network,
+    /// The addresses that traffic leaves from.
+    pub exits: BTreeMap<IpAddr, Exit>,
+    pub pods: BTreeMap<IpAddr, Pod<'a>>,
+    /// The destinations to which traffic is left alone.
+    pub internal: Networks,
+    /// The same, and the LANs that bridged Pods reach directly.
+    pub near: Networks,
+    pub uplinks: Vec<String>,
+}
+
+impl<'a> Plan<'a> {
+    pub fn new(
+        node: &str,
+        options: &'a GatewayOptions,
+        orders: &'a DesiredState,
+        network: &'a Network,
+        exits: BTreeMap<IpAddr, Exit>,
+    ) -> Plan<'a> {
+        let pod = |route: &'a v1::PodRoute| {
+            let verdict = match route.source.parse() {
+                _ if !route.selected => Verdict::Bypass,
+                Ok(_) if route.egress_node != node => Verdict::Tunnel,
+                Ok(source) if exits.contains_key(&source) => Verdict::Snat(source),
+                _ => Verdict::Drop,
+            };
+            Pod { route, is_local: route.node == node, verdict }
+        };
+        let pods = orders.routes.iter().map(|(address, route)| (*address, pod(route))).collect();
+        let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
+        let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
+        let internal: Networks = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
+        let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
+        let shown = network.theirs().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
+        let uplinks = uplinks(network, shown.chain(exits.values().map(|exit| exit.link)));
+        let is_bridge = |link| uplinks.contains(link) && network.links[link].kind == "bridge";
+        let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && is_bridge(&it.link));
+        let near = lans.map(|route| route.destination).chain(internal.all()).collect();
+        let uplinks = uplinks.iter().map(|link| network.links[link].name.clone()).collect();
+        Plan { options, orders, network, exits, pods, internal, near, uplinks }
+    }
+
+    /// The link of this index, if it is an uplink and a bridge.
+    pub fn bridge_at(&self, index: u32) -> Option<&'a Link> {
+        self.network.links.get(&index).filter(|it| it.kind == "bridge" && self.uplinks.contains(&it.name))
+    }
+
+    /// Whether this is a Pod of this Node that the Node only bridges to its LAN.
+    pub fn is_bridged(&self, pod: IpAddr) -> bool {
+        self.pods.get(&pod).is_some_and(|it| it.is_local)
+            && self.network.route_to(pod).is_some_and(|route| self.bridge_at(route.link).is_some())
+    }
+
+    /// The addresses of pools that traffic leaves from.
+    pub fn leased(&self) -> impl Iterator<Item = IpAddr> {
+        self.exits.keys().copied().filter(|address| self.orders.assignments[address].epoch != 0)
+    }
+
+    /// The same, and those that are still on an interface.
+    pub fn held(&self) -> impl Iterator<Item = IpAddr> {
+        self.leased().chain(self.network.ours().map(|it| it.network.addr()))
+    }
+
+    /// The addresses that need a lease. A pool that has addresses of Pods or Nodes by mistake must not cut these off.
+    pub fn fenced(&self) -> Networks {
+        let DesiredState { pools, networks, nodes, .. } = self.orders;
+        let is_apart = |pool: &IpNet| !networks.iter().any(|it| it.contains(pool) || pool.contains(it));
+        let of_nodes = self.network.theirs().map(|it| it.network.addr()).chain(nodes.values().flatten().copied());
+        let pools = of_nodes.fold(pools.iter().copied().filter(is_apart).collect(), Networks::without);
+        pools.all().chain(self.held().map(IpNet::from)).collect()
+    }
+
+    pub fn local_pods(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
+        self.pods.iter().filter(|(_, pod)| pod.is_local).map(|(address, pod)| (*address, pod))
+    }
+
+    /// The Pods whose traffic leaves from here, each with its source.
+    pub fn translated(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>, IpAddr)> {
+        self.pods.iter().filter_map(|(address, pod)| match pod.verdict {
+            Verdict::Snat(source) => Some((*address, pod, source)),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,156 @@
+//! The links, routes and rules by which Egress traffic leaves this Node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use ipnet::IpNet;
+use netlink_packet_route::link::LinkFlags;
+
+use super::desired_state::DesiredState;
+use super::options::{GatewayOptions, RouteClass};
+use crate::netlink::ip::Family;
+use crate::netlink::network::{Network, Route};
+use crate::netlink::routing::{MarkRule, add_route, remove_route, set_rules};
+use crate::netlink::socket::Netlink;
+use crate::netlink::tunnel::{self, Tunnel};
+
+/// Where an Egress address is, and how its traffic leaves.
+#[derive(Clone, Copy)]
+pub struct Exit {
+    pub link: u32,
+    pub way: RouteClass,
+}
+
+pub struct Routing {
+    /// The tunnel's MTU, or why there is no tunnel.
+    pub tunnel: io::Result<u32>,
+    /// The exit of each assigned address, or why it has none.
+    pub exits: BTreeMap<IpAddr, Result<Exit, String>>,
+}
+
+impl Routing {
+    /// Makes tunnel, routes and rules equal to what the orders need. What fails for one address fails only that one.
+    pub fn put(
+        netlink: &Netlink,
+        network: &mut Network,
+        node: &str,
+        options: &GatewayOptions,
+        orders: &DesiredState,
+    ) -> io::Result<Routing> {
+        let tunnel =
+            wanted_tunnel(network, node, options, orders).and_then(|it| Ok((it.put(netlink, network)?, it.mtu)));
+        let mut tables = Tables { netlink, network, options, routes: Vec::new(), rules: Vec::new() };
+        let tunnel = tunnel.and_then(|(link, mtu)| {
+            for family in network.theirs().map(|it| Family::of(it.network.addr())).collect::<BTreeSet<_>>() {
+                tables.fill(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
+            }
+            Ok(mtu)
+        });
+        let exits = orders.assignments.iter().map(|(address, it)| (*address, tables.exit(*address, it))).collect();
+        set_rules(netlink, &tables.rules)?;
+        let mut unwanted = network.our_routes.iter().filter(|route| !tables.routes.contains(route));
+        unwanted.try_for_each(|route| remove_route(netlink, route))?;
+        Ok(Routing { tunnel, exits })
+    }
+}
+
+fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders: &DesiredState) -> io::Result<Tunnel> {
+    let listed = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
+    let found = listed.iter().find_map(|local| {
+        let address = network.theirs().find(|it| it.network.addr() == *local)?;
+        Some((*local, network.links.get(&address.link)?.mtu))
+    });
+    let why =
+        || format!("the tunnel has no end, because no interface has any of the Node's status.addresses {listed:?}");
+    let (local, mtu) = found.ok_or_else(|| io::Error::other(why()))?;
+    let family = Family::of(local);
+    let peers = orders.nodes.iter().filter(|(name, _)| *name != node).filter_map(|(name, addresses)| {
+        Some((tunnel::mac(name), *addresses.iter().find(|it| Family::of(**it) == family)?))
+    });
+    let (vni, port, mtu) = (options.tunnel_vni, options.tunnel_port, mtu.saturating_sub(family.pick(50, 70)));
+    Ok(Tunnel { vni, port, local, mac: tunnel::mac(node), mtu, peers: peers.collect() })
+}
+
+/// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless something shows otherwise.
+pub fn uplinks(network: &Network, shown: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
+    let outward = network.links.iter().filter(|(_, link)| !matches!(&*link.kind, "bridge" | "veth" | "dummy"));
+    let outward = outward.flat_map(|(index, link)| link.master.into_iter().chain([*index]));
+    let outward = outward.filter(|link| network.theirs().any(|it| it.link == *link));
+    let routed = network.main_routes.iter().filter(|route| route.destination.prefix_len() == 0).map(|route| route.link);
+    let all = outward.chain(routed).chain(network.ours().map(|it| it.link)).chain(shown);
+    all.filter(|index| network.links.get(index).is_some_and(|link| !link.flags.contains(LinkFlags::Loopback))).collect()
+}
+
+/// The routes and rules that are wanted so far.
+struct Tables<'a> {
+    netlink: &'a Netlink,
+    network: &'a Network,
+    options: &'a GatewayOptions,
+    routes: Vec<Route>,
+    rules: Vec<MarkRule>,
+}
+
+impl Tables<'_> {
+    fn exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, String> {
+        let (network, gateway) = (self.network, assignment.gateway.parse::<IpNet>().ok());
+        match (network.theirs().find(|it| it.network.addr() == address), assignment.epoch) {
+            (Some(own), 0) => return Ok(Exit { link: own.link, way: RouteClass::DIRECT }),
+            (None, 0) => return Err("no interface has it any more".to_owned()),
+            (Some(_), _) => return Err("somebody else has put it on an interface of this Node".to_owned()),
+            (None, _) => {}
+        }
+        let link = match (network.theirs().find(|it| it.network.contains(&address)), &self.options.interface) {
+            (Some(near), _) => near.link,
+            (None, Some(name)) => network.link_named(name).ok_or(format!("there is no interface {name}"))?,
+            (None, None) => gateway.and_then(|it| network.route_to(it.addr())).map(|route| route.link).ok_or(
+                "no interface has it in its subnet: give the pool a subnetInfo, or the agent --egress-interface",
+            )?,
+        };
+        let Some(gateway) = gateway else { return Ok(Exit { link, way: RouteClass::DIRECT }) };
+        let way = self.way(link, gateway).ok_or("the agent's --mark-mask has too few bits for another gateway")?;
+        self.fill(way, link, gateway).map_err(|error| format!("its gateway {} fails: {error}", gateway.addr()))?;
+        Ok(Exit { link, way })
+    }
+
+    /// The way that leads to this gateway already, or else one that is free.
+    fn way(&self, link: u32, gateway: IpNet) -> Option<RouteClass> {
+        let known = || self.network.our_routes.iter().chain(&self.routes);
+        let leads_there =
+            |way: &RouteClass| self.routes_of(*way, link, gateway).iter().all(|it| known().any(|route| route == it));
+        let is_free = |way: &RouteClass| known().all(|route| route.table != self.options.table(*way));
+        self.options.spare_classes().find(leads_there).or_else(|| self.options.spare_classes().find(is_free))
+    }
+
+    fn routes_of(&self, way: RouteClass, link: u32, gateway: IpNet) -> [Route; 2] {
+        let subnet = Route { table: self.options.table(way), destination: gateway.trunc(), gateway: None, link };
+        [
+            subnet,
+            Route { destination: Family::of(gateway.addr()).everything(), gateway: Some(gateway.addr()), ..subnet },
+        ]
+    }
+
+    fn fill(&mut self, way: RouteClass, link: u32, gateway: IpNet) -> io::Result<()> {
+        for route in self.routes_of(way, link, gateway) {
+            if !self.routes.contains(&route) {
+                if !self.network.our_routes.contains(&route) {
+                    add_route(self.netlink, &route)?;
+                }
+                self.routes.push(route);
+            }
+        }
+        let (family, options) = (Family::of(gateway.addr()), self.options);
+        let rule = MarkRule {
+            family,
+            priority: options.rule_priority,
+            mark: options.mark(way),
+            mask: options.mark_mask,
+            table: options.table(way),
+        };
+        if !self.rules.contains(&rule) {
+            self.rules.push(rule);
+        }
+        Ok(())
+    }
+}

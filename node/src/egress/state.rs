@@ -1,0 +1,118 @@
+//! What the gateway shows to the rest of the agent: readiness, metrics, and the Pods that are in the kernel's tables.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+use tokio::sync::watch;
+
+use crate::netlink::nft::Count;
+
+pub struct State {
+    /// The UID of the Pod that has each address, once this process has written the tables.
+    pub(super) pods: watch::Sender<Option<HashMap<IpAddr, String>>>,
+    pub(super) renewals: Counter,
+    pub(super) lapses: Counter,
+    steps: Family<[(&'static str, &'static str); 1], Histogram>,
+    readings: Mutex<Readings>,
+}
+
+#[derive(Default)]
+pub(super) struct Readings {
+    /// Whether a predecessor has left its tables.
+    pub has_inherited: bool,
+    pub lease_end: Option<Instant>,
+    /// Why the last attempt at a session failed.
+    pub refusal: Option<String>,
+    /// Why this Node cannot carry addresses.
+    pub trouble: Option<String>,
+    /// The Egress of each carried address, and what has left from it.
+    pub sent: BTreeMap<IpAddr, (String, Count)>,
+    pub dropped: BTreeMap<&'static str, u64>,
+    pub snat_failures: u64,
+}
+
+impl Default for State {
+    fn default() -> State {
+        State {
+            pods: watch::Sender::new(None),
+            renewals: Counter::default(),
+            lapses: Counter::default(),
+            steps: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.000_5, 2.0, 14))),
+            readings: Mutex::default(),
+        }
+    }
+}
+
+impl State {
+    pub(super) fn readings(&self) -> MutexGuard<'_, Readings> {
+        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn time<T>(&self, step: &'static str, work: impl FnOnce() -> T) -> T {
+        let (began, result) = (Instant::now(), work());
+        self.steps.get_or_create(&[("step", step)]).observe(began.elapsed().as_secs_f64());
+        result
+    }
+
+    /// Why the gateway is not ready.
+    pub fn trouble(&self) -> Option<String> {
+        let has_pods = self.pods.borrow().is_some();
+        let readings = self.readings();
+        let unleased = readings.lease_end.is_none_or(|end| end <= Instant::now()).then(|| {
+            format!("the Egress gateway has no lease: {}", readings.refusal.as_deref().unwrap_or("no leader answers"))
+        });
+        let unnamed = (!has_pods).then(|| "the leader has not named this Node's Pods yet".to_owned());
+        readings.trouble.clone().or(unleased).or(unnamed)
+    }
+
+    /// Waits until the tables know a Pod. `had_them`: an earlier sandbox of the Pod had the same addresses.
+    pub async fn knows(&self, uid: &str, addresses: &[IpAddr], had_them: bool) {
+        let is_inherited = had_them && self.readings().has_inherited;
+        let knows =
+            |pods: &HashMap<_, String>| addresses.iter().all(|it| pods.get(it).is_some_and(|known| known == uid));
+        drop(self.pods.subscribe().wait_for(|pods| pods.as_ref().map_or(is_inherited, knows)).await);
+    }
+
+    pub fn register(&self, registry: &mut Registry) {
+        let readings = self.readings();
+        let left = readings.lease_end.map_or(0.0, |end| end.saturating_duration_since(Instant::now()).as_secs_f64());
+        registry.register_with_unit("lease_left", "What is left of the lease", Unit::Seconds, ConstGauge::new(left));
+        registry.register("lease_renewals", "Leases that a leader has granted", self.renewals.clone());
+        registry.register("lease_lapses", "Leases that ran out while addresses were carried", self.lapses.clone());
+        let help = "How long each step of updating the kernel took";
+        registry.register_with_unit("egress_step_duration", help, Unit::Seconds, self.steps.clone());
+        let [packets, bytes, dropped]: [Family<Vec<(&str, String)>, Counter>; 3] = Default::default();
+        for (address, (egress, count)) in &readings.sent {
+            let labels = vec![("egress", egress.clone()), ("address", address.to_string())];
+            packets.get_or_create(&labels).inc_by(count.packets);
+            bytes.get_or_create(&labels).inc_by(count.bytes);
+        }
+        for (reason, count) in &readings.dropped {
+            dropped.get_or_create(&vec![("reason", (*reason).to_owned())]).inc_by(*count);
+        }
+        registry.register("egress_packets", "Packets that have left from an Egress address", packets);
+        registry.register_with_unit("egress", "Bytes that have left from an Egress address", Unit::Bytes, bytes);
+        registry.register("egress_dropped_packets", "Packets that had no way out", dropped);
+        let help = "Connections of this Node for which NAT found no free port";
+        registry.register("snat_failures", help, ConstCounter::new(readings.snat_failures));
+        let conntrack = |name| {
+            std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?.trim().parse().ok()
+        };
+        for (name, help, value) in [
+            ("egress_addresses", "Egress addresses that this Node carries", i64::try_from(readings.sent.len()).ok()),
+            ("conntrack_entries", "Connections that the kernel tracks", conntrack("count")),
+            ("conntrack_entries_limit", "The most connections that the kernel tracks", conntrack("max")),
+        ] {
+            if let Some(value) = value {
+                registry.register(name, help, ConstGauge::new(value));
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Keeps a stream open to a replica, so that the replica can speak as soon as it leads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_api::v1::session_request::Request;
+use holdfast_api::v1::session_response::Response;
+use holdfast_api::v1::{AgentId, NodeOrder, NodeReport, SessionRequest, SessionResponse};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
+
+use super::state::State;
+use crate::controller::Replicas;
+
+/// The pause before a stream is opened again, and the one after a replica has refused it.
+const PAUSE: Duration = Duration::from_millis(100);
+const REFUSED: Duration = Duration::from_secs(1);
+/// The most reports that wait to be sent.
+const UNSENT_MAX: usize = 64;
+
+/// The stream of a replica that has said that it leads. Dropping it opens a new one, on a new connection.
+pub struct Leader {
+    pub lease: Duration,
+    requests: mpsc::Sender<SessionRequest>,
+    responses: Streaming<SessionResponse>,
+    _in_use: oneshot::Sender<()>,
+}
+
+impl Leader {
+    pub fn send(&self, report: NodeReport) -> Result<(), String> {
+        let request = SessionRequest { request: Some(Request::Report(report)) };
+        self.requests.try_send(request).map_err(|_| "the leader takes no more reports".to_owned())
+    }
+
+    pub async fn order(&mut self) -> Result<NodeOrder, String> {
+        loop {
+            let response = self.responses.message().await.map_err(|status| status.message().to_owned())?;
+            if let Some(Response::Order(order)) = response.ok_or("the leader has ended the stream")?.response {
+                return Ok(order);
+            }
+        }
+    }
+}
+
+pub async fn keep_open(replicas: Replicas, agent: AgentId, leaders: mpsc::Sender<Leader>, state: Arc<State>) {
+    loop {
+        let (in_use, dropped) = oneshot::channel();
+        let mut pause = PAUSE;
+        match open(&replicas, &agent, in_use).await {
+            Ok(leader) => drop((leaders.send(leader).await.is_ok(), dropped.await)),
+            Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) => {}
+            Err(status) => (state.readings().refusal, pause) = (Some(status.message().to_owned()), REFUSED),
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn open(replicas: &Replicas, agent: &AgentId, in_use: oneshot::Sender<()>) -> Result<Leader, Status> {
+    let (requests, unsent) = mpsc::channel(UNSENT_MAX);
+    drop(requests.try_send(SessionRequest { request: Some(Request::Hello(agent.clone())) }));
+    let mut responses = replicas.client(replicas.token()?)?.session(ReceiverStream::new(unsent)).await?;
+    let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response) else {
+        return Err(Status::unavailable("the replica has ended the stream"));
+    };
+    Ok(Leader { lease: Duration::from_millis(welcome.lease_ms), requests, responses, _in_use: in_use })
+}

@@ -1,0 +1,61 @@
+//! Starts the gateway's threads. The session has its own, so that no heartbeat waits for an ADD that syncs a file.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use holdfast_api::v1::AgentId;
+use tokio::sync::{mpsc, oneshot};
+
+use super::data_plane::{DataPlane, Event};
+use super::failpoints::Failpoints;
+use super::fence::Fence;
+use super::options::GatewayOptions;
+use super::session::LeaderSession;
+use super::state::State;
+use super::streams::keep_open;
+use crate::controller::Replicas;
+use crate::netlink::neighbours;
+
+/// Runs the gateway until `stop` names the lease that it is to leave behind, and the leader has answered that.
+pub async fn run(
+    options: GatewayOptions,
+    replicas: Replicas,
+    agent: AgentId,
+    run_dir: PathBuf,
+    state: Arc<State>,
+    stop: impl Future<Output = Duration>,
+) -> io::Result<()> {
+    let (fence, failpoints, keeps) = (Fence::open()?, Failpoints(run_dir), options.keeps_without_quorum);
+    let ((to_plane, events), (to_session, reports)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let heard = to_plane.clone();
+    neighbours::listen(&move |address, mac| heard.send(Event::Heard(address, mac)).is_ok())?;
+    let plane =
+        DataPlane::open(agent.node.clone(), options, state.clone(), failpoints.clone(), fence.carried(), to_session)?;
+    let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events))?;
+    let session = LeaderSession::new(fence, to_plane.clone(), state.clone(), failpoints, keeps);
+    let ((tell_stop, told_stop), (tell_end, mut ended)) = (oneshot::channel(), oneshot::channel());
+    let session = async move {
+        let (welcomed, leaders) = mpsc::channel(1);
+        for endpoint in &replicas.endpoints {
+            let replica = Replicas { endpoints: vec![endpoint.clone()], ..replicas.clone() };
+            tokio::spawn(keep_open(replica, agent.clone(), welcomed.clone(), state.clone()));
+        }
+        session.run(leaders, reports, told_stop).await
+    };
+    thread::Builder::new().name("session".to_owned()).spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let result = runtime.and_then(|runtime| runtime.block_on(session));
+        drop((to_plane.send(Event::Stop), plane.join(), tell_end.send(result)));
+    })?;
+    let ended = tokio::select! {
+        ended = &mut ended => ended,
+        last_lease = stop => {
+            // If the session has ended already, `ended` says why.
+            tell_stop.send(last_lease).ok();
+            ended.await
+        }
+    };
+    ended.map_err(|_| io::Error::other("the session of the Egress gateway has failed"))?
+}

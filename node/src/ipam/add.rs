@@ -1,0 +1,139 @@
+//! Answers the plugin's ADDs.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_cni::{Add, Address, Code, Error, MESSAGE_MAX};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::host::has_namespace;
+use super::journal::{Adding, Journal};
+use crate::controller::{ANSWER, Controller, Undone};
+use crate::health::Health;
+
+/// The most calls at the same time. That is twice the Pods of a large Node, and half the usual limit of open files.
+const CALLS_MAX: usize = 512;
+/// How long a plugin may take to say what it wants.
+const REQUEST: Duration = Duration::from_secs(10);
+/// The pause before the group is asked again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The server on the agent's socket.
+pub struct Adds {
+    pub group: Arc<Controller>,
+    pub journal: Arc<Journal>,
+    pub health: Arc<Health>,
+    /// How long an ADD waits for the group, or for what is on its way.
+    pub wait: Duration,
+}
+
+/// Who has answered, and with which addresses.
+type Answer = (&'static str, Vec<Address>);
+
+fn unwritten(error: io::Error) -> Error {
+    Code::Io.because(error)
+}
+
+impl Adds {
+    pub async fn serve(self, listener: UnixListener) -> io::Result<()> {
+        let (adds, calls) = (Arc::new(self), Arc::new(Semaphore::new(CALLS_MAX)));
+        loop {
+            let permit = calls.clone().acquire_owned().await;
+            let (adds, (plugin, _)) = (adds.clone(), listener.accept().await?);
+            tokio::spawn(async move {
+                if let Err(error) = adds.converse(plugin).await {
+                    warn!(%error, "a call of the plugin broke off");
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    async fn converse(&self, mut plugin: UnixStream) -> io::Result<()> {
+        let (began, mut line) = (Instant::now(), String::new());
+        timeout(REQUEST, BufReader::new((&mut plugin).take(MESSAGE_MAX)).read_line(&mut line)).await??;
+        let mut add: Add = serde_json::from_str(&line)?;
+        // A namespace that the agent cannot see now must not count as gone later.
+        if has_namespace(&add.netns) != Some(true) {
+            add.netns.clear();
+        }
+        let answer = tokio::select! {
+            answer = self.answer(&add) => answer,
+            _ = plugin.read_u8() => {
+                self.health.added("abandoned", began.elapsed());
+                return Ok(());
+            }
+        };
+        self.health.added(answer.as_ref().map_or("failed", |(by, _)| by), began.elapsed());
+        match &answer {
+            Ok((by, addresses)) => info!(pod = %add.pod, attachment = %add.id, ?addresses, by, "attached"),
+            Err(why) => warn!(pod = %add.pod, attachment = %add.id, %why, "not attached"),
+        }
+        plugin.write_all(&serde_json::to_vec(&answer.map(|(_, addresses)| addresses))?).await
+    }
+
+    async fn answer(&self, add: &Add) -> Result<Answer, Error> {
+        let adding = self.journal.begin(add);
+        let mut last = Undone::Away("none has answered in time".to_owned());
+        let asking = async {
+            loop {
+                self.refuse_ended(add)?;
+                match self.attempt(add, &adding).await.map_err(unwritten)? {
+                    Ok((by, addresses)) => {
+                        // Not even the first packet of a selected Pod may leave under another source.
+                        if let Some(gateway) = &self.health.gateway {
+                            let why = gateway.trouble().unwrap_or("the leader has not named the Pod".to_owned());
+                            last = Undone::NotYet(format!("the Pod's Egress is not in place: {why}"));
+                            let addresses: Vec<_> = addresses.iter().map(|it| it.address.addr()).collect();
+                            gateway.knows(&add.pod.uid, &addresses, by == "journal").await;
+                        }
+                        return self.refuse_ended(add).map(|()| (by, addresses));
+                    }
+                    Err(Undone::Refused(why)) => return Err(Code::TryAgainLater.because(why)),
+                    Err(undone) => last = undone,
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        let answer = timeout(self.wait, asking).await;
+        answer.unwrap_or_else(|_| {
+            let refusal = self.refusal().map(|why| format!(" (the agent was last told: {why})")).unwrap_or_default();
+            Err(Code::TryAgainLater.because(format!("{last}{refusal}")))
+        })
+    }
+
+    /// Asks the group once. If that is away or slow, the journal answers where it may.
+    async fn attempt(&self, add: &Add, adding: &Adding<'_>) -> io::Result<Result<Answer, Undone>> {
+        let mut asking = pin!(self.group.attach(add, false));
+        let in_time = timeout(ANSWER.min(self.wait / 2), &mut asking).await.ok();
+        if matches!(in_time, None | Some(Err(Undone::Away(_))))
+            && self.refusal().is_none()
+            && let Some(addresses) = adding.inherit()?
+        {
+            return Ok(Ok(("journal", addresses)));
+        }
+        let answer = if let Some(answer) = in_time { answer } else { asking.await };
+        if let Ok(addresses) = &answer {
+            adding.record(addresses.clone())?;
+        }
+        Ok(answer.map(|addresses| ("group", addresses)))
+    }
+
+    /// Why the group refuses this agent, if it does. The ledger may have ended its attachments then.
+    fn refusal(&self) -> Option<String> {
+        std::fs::read_to_string(self.journal.directory.refusal()).ok()
+    }
+
+    fn refuse_ended(&self, add: &Add) -> Result<(), Error> {
+        if self.journal.directory.has_ended(&add.id).map_err(unwritten)? {
+            return Err(Code::TryAgainLater.because(format!("{} has been deleted, and cannot be added again", add.id)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,220 @@
+//! The attachments of this Node.
+//!
+//! Without the group, a sandbox may get the addresses of an earlier one of its Pod. That is safe only while the ledger
+//! has the earlier one, which two rules ensure:
+//!
+//! - A record is removed from the disk before the group is told of its end.
+//! - The group is told of no end before it knows the sandboxes that were answered from that record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use holdfast_cni::{Add, Address, AttachmentId, Directory, Record};
+
+use super::host::has_namespace;
+use crate::files::{self, at};
+
+/// The records on the disk, and the calls in progress.
+pub struct Journal {
+    pub directory: Directory,
+    boot: String,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    records: BTreeMap<AttachmentId, Record>,
+    /// Those with an ADD in progress, once for each.
+    adding: Vec<AttachmentId>,
+    /// Those that exist, and that the group refuses to record.
+    refused: BTreeSet<AttachmentId>,
+    /// Those whose records a power cut could still lose.
+    unsynced: BTreeSet<AttachmentId>,
+}
+
+impl State {
+    /// Those that exist, and of which the group must be told.
+    fn untold<'a>(&'a self, ended: &'a BTreeSet<AttachmentId>) -> impl Iterator<Item = &'a Record> {
+        let is_due = |id| !ended.contains(id) && !self.refused.contains(id);
+        self.records.values().filter(move |record| !record.recorded && is_due(&record.add.id))
+    }
+}
+
+/// How many attachments there are.
+pub struct Counts {
+    pub all: usize,
+    pub recorded: usize,
+    pub refused: usize,
+    pub adding: usize,
+}
+
+/// An ADD in progress. The group is told of no end of its attachment meanwhile, so a late answer cannot bring back the
+/// record of one that has ended.
+pub struct Adding<'a> {
+    journal: &'a Journal,
+    add: &'a Add,
+}
+
+impl Journal {
+    pub fn open(directory: Directory, boot: String) -> io::Result<Journal> {
+        let read = || {
+            fs::create_dir_all(directory.journal())?;
+            fs::create_dir_all(directory.spool())?;
+            directory.records()
+        };
+        let records = read().map_err(at(&directory.0))?.into_iter().map(|it| (it.add.id.clone(), it)).collect();
+        Ok(Journal { directory, boot, state: Mutex::new(State { records, ..State::default() }) })
+    }
+
+    pub fn begin<'a>(&'a self, add: &'a Add) -> Adding<'a> {
+        self.state().adding.push(add.id.clone());
+        Adding { journal: self, add }
+    }
+
+    pub fn counts(&self) -> Counts {
+        let state = self.state();
+        let recorded = state.records.values().filter(|record| record.recorded).count();
+        Counts { all: state.records.len(), recorded, refused: state.refused.len(), adding: state.adding.len() }
+    }
+
+    /// Those that the group is known to have.
+    pub fn recorded(&self) -> BTreeSet<AttachmentId> {
+        self.state().records.iter().filter(|(_, record)| record.recorded).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Takes in the ledger's list. `expected` was [`recorded`](Journal::recorded) before the list was asked for.
+    ///
+    /// What only the ledger has is copied and not ended, because its sandbox may run although the journal was lost.
+    pub fn compare(&self, mut expected: BTreeSet<AttachmentId>, listed: Vec<Record>) -> io::Result<()> {
+        let mut state = self.state();
+        state.refused.clear();
+        for record in listed {
+            let id = &record.add.id;
+            expected.remove(id);
+            // The end of one in the spool may be on its way to the ledger.
+            if !state.records.contains_key(id) && !self.directory.has_ended(id)? {
+                self.write(&mut state, record)?;
+            }
+        }
+        expected.iter().try_for_each(|id| self.mark(&mut state, id, false))
+    }
+
+    /// Ends the attachments whose sandboxes are gone, and returns them.
+    pub fn end_vanished(&self) -> io::Result<Vec<AttachmentId>> {
+        let ended = self.directory.ended()?;
+        // A namespace that exists counts for more than the boot's id, which somebody may have deleted.
+        let is_gone = |record: &Record| !has_namespace(&record.add.netns).unwrap_or(record.boot == self.boot);
+        let records: Vec<Record> = self.state().records.values().cloned().collect();
+        let gone = records.into_iter().filter(is_gone).map(|record| record.add.id).filter(|id| !ended.contains(id));
+        gone.map(|id| self.directory.end(&id).map(|()| id)).collect()
+    }
+
+    /// The attachments that exist, and of which the group must be told.
+    pub fn untold(&self) -> io::Result<Vec<Record>> {
+        let ended = self.directory.ended()?;
+        Ok(self.state().untold(&ended).cloned().collect())
+    }
+
+    /// The group has recorded an attachment.
+    pub fn confirm(&self, id: &AttachmentId) -> io::Result<()> {
+        self.mark(&mut self.state(), id, true)
+    }
+
+    /// The group refuses an attachment. It is told again after the next list.
+    pub fn refuse(&self, id: &AttachmentId) {
+        self.state().refused.insert(id.clone());
+    }
+
+    /// Gives up the records of at most `limit` attachments of the spool. The group may be told of these ends now.
+    pub fn give_up(&self, limit: usize) -> io::Result<Vec<AttachmentId>> {
+        let ended = self.directory.ended()?;
+        let mut state = self.state();
+        let has_heir = |record: &Record| state.untold(&ended).any(|heir| heir.add.is_like(&record.add));
+        let is_due = |id: &&AttachmentId| !state.adding.contains(id) && !state.records.get(id).is_some_and(has_heir);
+        let due: Vec<AttachmentId> = ended.iter().filter(is_due).take(limit).cloned().collect();
+        for id in &due {
+            state.records.remove(id);
+            state.refused.remove(id);
+            state.unsynced.remove(id);
+            files::remove(&self.directory.journal().join(id.to_string()))?;
+        }
+        drop(state);
+        if !due.is_empty() {
+            File::open(self.directory.journal())?.sync_all()?;
+        }
+        Ok(due)
+    }
+
+    /// The group knows of these ends.
+    pub fn forget(&self, ids: &[AttachmentId]) -> io::Result<()> {
+        ids.iter().try_for_each(|id| files::remove(&self.directory.spool().join(id.to_string())))
+    }
+
+    /// Makes new records durable, so that their Pods come back after a power cut even without the group.
+    pub fn sync(&self) -> io::Result<()> {
+        let (unsynced, folder) = (std::mem::take(&mut self.state().unsynced), self.directory.journal());
+        for id in &unsynced {
+            File::open(folder.join(id.to_string()))?.sync_all()?;
+        }
+        if unsynced.is_empty() { Ok(()) } else { File::open(folder)?.sync_all() }
+    }
+
+    fn mark(&self, state: &mut State, id: &AttachmentId, recorded: bool) -> io::Result<()> {
+        let Some(record) = state.records.get_mut(id) else { return Ok(()) };
+        record.recorded = recorded;
+        let record = record.clone();
+        self.write(state, record)
+    }
+
+    /// No Pod waits for a sync here. Only a power cut loses the record, and that ends its sandbox too.
+    fn write(&self, state: &mut State, record: Record) -> io::Result<()> {
+        let (new, file) = (self.directory.journal().join(".new"), record.add.id.to_string());
+        fs::write(&new, serde_json::to_vec(&record)?).map_err(at(&new))?;
+        fs::rename(&new, self.directory.journal().join(file)).map_err(at(&new))?;
+        state.unsynced.insert(record.add.id.clone());
+        state.records.insert(record.add.id.clone(), record);
+        Ok(())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Adding<'_> {
+    /// Notes the group's answer.
+    pub fn record(&self, addresses: Vec<Address>) -> io::Result<()> {
+        self.write(&mut self.journal.state(), addresses, true)
+    }
+
+    /// Answers with the addresses of an earlier sandbox of the Pod, if the ledger still has one.
+    pub fn inherit(&self) -> io::Result<Option<Vec<Address>>> {
+        let mut state = self.journal.state();
+        let earlier = state.records.values().find(|record| record.recorded && record.add.is_like(self.add));
+        let Some(addresses) = earlier.map(|record| record.addresses.clone()) else { return Ok(None) };
+        match state.records.get(&self.add.id) {
+            Some(own) => Ok(own.add.is_like(self.add).then(|| own.addresses.clone())),
+            None => self.write(&mut state, addresses.clone(), false).map(|()| Some(addresses)),
+        }
+    }
+
+    fn write(&self, state: &mut State, addresses: Vec<Address>, recorded: bool) -> io::Result<()> {
+        let (add, boot) = (self.add.clone(), self.journal.boot.clone());
+        self.journal.write(state, Record { add, addresses, boot, began: SystemTime::now(), recorded })
+    }
+}
+
+impl Drop for Adding<'_> {
+    fn drop(&mut self) {
+        let adding = &mut self.journal.state().adding;
+        if let Some(at) = adding.iter().position(|id| *id == self.add.id) {
+            adding.swap_remove(at);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

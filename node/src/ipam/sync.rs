@@ -1,0 +1,144 @@
+//! Keeps the journal and the ledger equal.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_cni::{Add, Record};
+use tokio::net::UnixDatagram;
+use tokio::time::{Instant, timeout};
+use tracing::{error, info, warn};
+
+use super::install::{Installation, Task};
+use super::journal::Journal;
+use crate::controller::{Controller, DETACH_MAX, Undone};
+use crate::files;
+use crate::health::Health;
+
+/// The pause between two heartbeats. The leader takes an agent for gone after three.
+const HEARTBEAT: Duration = Duration::from_secs(3);
+/// How often the ledger's list is asked for, even if it is as long as the journal.
+const LIST: Duration = Duration::from_mins(1);
+
+/// Why the agent is not ready.
+#[derive(Debug, thiserror::Error)]
+enum SyncError {
+    #[error("{0}")]
+    Controller(#[from] Undone),
+    #[error("{0}")]
+    Files(#[from] io::Error),
+}
+
+/// The agent's side of its session. One pass follows another, so no list is older than an end that was told.
+pub struct JournalSync {
+    pub group: Arc<Controller>,
+    pub journal: Arc<Journal>,
+    pub health: Arc<Health>,
+    pub installation: Installation,
+}
+
+impl JournalSync {
+    /// Makes a pass with each heartbeat and after each DEL. Ends once the agent is uninstalled.
+    pub async fn run(self, bell: UnixDatagram) {
+        let mut list_due = Instant::now();
+        loop {
+            let result = self.pass(&mut list_due).await;
+            let trouble = result.as_ref().err().map(ToString::to_string);
+            if self.health.trouble.send_replace(trouble.clone()) != trouble {
+                if let Some(why) = trouble { warn!(why, "not ready") } else { info!("ready") }
+            }
+            if result.is_ok() && self.installation.task == Task::Uninstall {
+                return info!("uninstalled");
+            }
+            drop(timeout(HEARTBEAT, bell.recv(&mut [0])).await);
+            while bell.try_recv(&mut [0]).is_ok() {}
+        }
+    }
+
+    /// No step keeps a later one from running, unless that depends on it.
+    async fn pass(&self, list_due: &mut Instant) -> Result<(), SyncError> {
+        let files = self.group.refresh().and(self.journal.sync());
+        let told = self.tell(list_due).await;
+        let task = self.installation.task;
+        if task == Task::Uninstall || (task == Task::Install && self.journal.directory.accepted().exists()) {
+            self.installation.update_networks()?;
+        }
+        told?;
+        if task == Task::Uninstall {
+            self.leave().await?;
+        }
+        Ok(files?)
+    }
+
+    /// Ends are told only right after a heartbeat, so that an outage leaves the journal as it was.
+    async fn tell(&self, list_due: &mut Instant) -> Result<(), SyncError> {
+        let expected = self.journal.recorded();
+        let listed = self.heartbeat((Instant::now() < *list_due).then_some(expected.len())).await?;
+        let compared = listed.map_or(Ok(()), |listed| {
+            *list_due = Instant::now() + LIST;
+            self.journal.compare(expected, listed)
+        });
+        for id in self.journal.end_vanished()? {
+            info!(attachment = %id, "the sandbox is gone without a DEL");
+        }
+        let attached = self.tell_attached().await;
+        loop {
+            let ended = self.journal.give_up(DETACH_MAX)?;
+            if ended.is_empty() {
+                return attached.and(compared.map_err(SyncError::from));
+            }
+            self.group.detach(&ended).await?;
+            self.journal.forget(&ended)?;
+        }
+    }
+
+    async fn heartbeat(&self, expected: Option<usize>) -> Result<Option<Vec<Record>>, SyncError> {
+        let answer = self.group.heartbeat(expected).await;
+        self.health.has_session.store(answer.is_ok(), Ordering::Relaxed);
+        let directory = &self.journal.directory;
+        match &answer {
+            Ok(_) => files::put(&directory.accepted(), b"", 0o600).and(files::remove(&directory.refusal()))?,
+            // An agent stays accepted, or refused, while the group is away.
+            Err(Undone::Away(_)) if directory.accepted().exists() => {}
+            Err(why) => files::put(&directory.refusal(), why.to_string().as_bytes(), 0o600)?,
+        }
+        Ok(answer?)
+    }
+
+    async fn tell_attached(&self) -> Result<(), SyncError> {
+        let mut waits = Ok(());
+        for Record { add, addresses, .. } in self.journal.untold()? {
+            let add = Add { requested: addresses.iter().map(|it| it.address.addr()).collect(), ..add };
+            let told = self.group.attach(&add, true).await.and_then(|recorded| {
+                let lacks = |used: &&IpAddr| recorded.iter().all(|it| it.address.addr() != **used);
+                let lacking = add.requested.iter().find(lacks);
+                lacking.map_or(Ok(()), |used| Err(Undone::Refused(format!("it is recorded without {used}"))))
+            });
+            match told {
+                Ok(()) => self.journal.confirm(&add.id)?,
+                Err(Undone::Refused(why)) => {
+                    error!(pod = %add.pod, attachment = %add.id, why, "a sandbox has addresses that others may get");
+                    self.journal.refuse(&add.id);
+                }
+                Err(undone @ Undone::NotYet(_)) => waits = Err(undone.into()),
+                Err(undone @ Undone::Away(_)) => return Err(undone.into()),
+            }
+        }
+        waits
+    }
+
+    /// The plugin stays while the runtime may call it for a DEL.
+    async fn leave(&self) -> Result<(), SyncError> {
+        let left = self.journal.counts().all;
+        if left > 0 {
+            return Err(
+                Undone::NotYet(format!("the plugins stay until the Node's attachments have ended: {left}")).into()
+            );
+        }
+        self.group.leave().await?;
+        files::remove(&self.journal.directory.accepted())?;
+        Ok(self.installation.remove_plugins()?)
+    }
+}

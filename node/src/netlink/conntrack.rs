@@ -1,0 +1,151 @@
+//! The kernel's tracked connections. The numbers are those of `include/uapi/linux/netfilter/nfnetlink_conntrack.h`.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+
+use netlink_packet_core::{DefaultNla, NLA_F_NESTED, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_netfilter::conntrack::{
+    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Status, Tuple,
+};
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+
+use super::ip::{Family, from_octets, octets};
+use super::socket::{Attributes, Netlink, attribute, nested, or_missing};
+
+pub const TCP: u8 = 6;
+pub const UDP: u8 = 17;
+
+const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_PROTOINFO: u16 = 4;
+const CTA_NAT_SRC: u16 = 6;
+const CTA_TIMEOUT: u16 = 7;
+const CTA_NAT_DST: u16 = 13;
+const CTA_ZONE: u16 = 18;
+const CTA_TUPLE_IP: u16 = 1;
+const CTA_TUPLE_PROTO: u16 = 2;
+const CTA_PROTO_NUM: u16 = 1;
+const CTA_PROTO_SRC_PORT: u16 = 2;
+const CTA_PROTO_DST_PORT: u16 = 3;
+const CTA_PROTOINFO_TCP: u16 = 1;
+const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+const CTA_PROTOINFO_TCP_FLAGS: [u16; 2] = [4, 5];
+const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
+const IP_CT_TCP_FLAG_BE_LIBERAL: u8 = 8;
+const IPCTNL_MSG_CT_GET_STATS_CPU: u8 = 4;
+const CTA_STATS_INSERT_FAILED: u16 = 9;
+
+/// A connection. Protocols without ports have the port 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Connection {
+    pub protocol: u8,
+    /// Who began it, and what it asked for.
+    pub client: SocketAddr,
+    pub asked: SocketAddr,
+    /// The same two after NAT.
+    pub source: SocketAddr,
+    pub server: SocketAddr,
+    pub timeout_seconds: u32,
+    pub tcp_state: u8,
+}
+
+/// A connection that the kernel has.
+pub struct Entry {
+    pub connection: Connection,
+    /// Its original tuple, as the kernel names it.
+    tuple: Vec<u8>,
+}
+
+impl Entry {
+    /// The wanted ones of the default zone.
+    pub fn list(netlink: &Netlink, is_wanted: impl Fn(&Connection) -> bool) -> io::Result<Vec<Entry>> {
+        netlink.dump("listing connections", message(None, ConntrackMessage::Get(Vec::new())), |payload| {
+            let entry = Attributes::of_netfilter(payload);
+            let tuple = entry.get(CTA_TUPLE_ORIG).filter(|_| entry.get(CTA_ZONE).is_none())?;
+            let ((protocol, client, asked), (_, server, source)) = (ends(tuple)?, ends(entry.get(CTA_TUPLE_REPLY)?)?);
+            let timeout_seconds = entry.array(CTA_TIMEOUT).map_or(0, u32::from_be_bytes);
+            let tcp = entry.get(CTA_PROTOINFO).and_then(|it| it.get(CTA_PROTOINFO_TCP)?.array(CTA_PROTOINFO_TCP_STATE));
+            let [tcp_state] = tcp.unwrap_or([0]);
+            let connection = Connection { protocol, client, asked, source, server, timeout_seconds, tcp_state };
+            is_wanted(&connection).then(|| Entry { connection, tuple: tuple.0.to_vec() })
+        })
+    }
+
+    pub fn remove(&self, netlink: &Netlink) -> io::Result<()> {
+        let tuple = ConntrackAttribute::Other(attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, self.tuple.clone()));
+        let message = message(Some(&self.connection), ConntrackMessage::Delete(vec![tuple]));
+        or_missing(netlink.request("removing a connection", 0, message))
+    }
+}
+
+impl Connection {
+    /// Whether it is of TCP, and neither end has begun to close it.
+    pub fn is_established(&self) -> bool {
+        (self.protocol, self.tcp_state) == (TCP, TCP_CONNTRACK_ESTABLISHED)
+    }
+
+    /// Whether [`add`](Connection::add) takes it.
+    pub fn can_be_added(&self) -> bool {
+        matches!(self.protocol, TCP | UDP)
+    }
+
+    /// Makes the kernel track it, unless a packet has made it do so already.
+    pub fn add(&self, netlink: &Netlink) -> io::Result<()> {
+        let mut attributes = vec![
+            ConntrackAttribute::CtaTupleOrig(self.tuple(self.client, self.asked)),
+            ConntrackAttribute::CtaTupleReply(self.tuple(self.asked, self.client)),
+            ConntrackAttribute::Other(nat(CTA_NAT_SRC, self.source)),
+            ConntrackAttribute::Other(nat(CTA_NAT_DST, self.server)),
+            ConntrackAttribute::CtaTimeout(self.timeout_seconds),
+            ConntrackAttribute::CtaStatus(Status::Confirmed | Status::SeenReply | Status::Assured),
+        ];
+        if self.protocol == TCP {
+            // The windows cannot be copied, so the kernel must not check them.
+            let liberal = CTA_PROTOINFO_TCP_FLAGS.map(|it| attribute(it, [IP_CT_TCP_FLAG_BE_LIBERAL; 2]));
+            let tcp = liberal.into_iter().map(ProtoInfoTCP::Other).chain([ProtoInfoTCP::State(self.tcp_state)]);
+            attributes.push(ConntrackAttribute::CtaProtoInfo(vec![ProtoInfo::TCP(tcp.collect())]));
+        }
+        let message = message(Some(self), ConntrackMessage::New(attributes));
+        match netlink.request("adding a connection", NLM_F_CREATE | NLM_F_EXCL, message) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            added => added,
+        }
+    }
+
+    fn tuple(&self, from: SocketAddr, to: SocketAddr) -> Vec<Tuple> {
+        let protocol = ProtoTuple::Protocol(self.protocol.into());
+        vec![
+            Tuple::Ip(vec![IPTuple::SourceAddress(from.ip()), IPTuple::DestinationAddress(to.ip())]),
+            Tuple::Proto(vec![protocol, ProtoTuple::SourcePort(from.port()), ProtoTuple::DestinationPort(to.port())]),
+        ]
+    }
+}
+
+/// How many connections of this Node could not be tracked because NAT found no free port for them.
+pub fn insert_failures(netlink: &Netlink) -> io::Result<u64> {
+    let request = ConntrackMessage::Other { message_type: IPCTNL_MSG_CT_GET_STATS_CPU, attributes: Vec::new() };
+    let of_cpu = |payload: &[u8]| Attributes::of_netfilter(payload).array(CTA_STATS_INSERT_FAILED);
+    let counts = netlink.dump("reading the statistics of conntrack", message(None, request), of_cpu)?;
+    Ok(counts.into_iter().map(|count| u64::from(u32::from_be_bytes(count))).sum())
+}
+
+fn message(about: Option<&Connection>, message: ConntrackMessage) -> NetfilterMessage {
+    use NetfilterProtoFamily::{IPv4, IPv6, Unspec};
+    let family = about.map_or(Unspec, |it| Family::of(it.client.ip()).pick(IPv4, IPv6));
+    NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), message)
+}
+
+/// The protocol, the source and the destination.
+fn ends(tuple: Attributes) -> Option<(u8, SocketAddr, SocketAddr)> {
+    let (mut addresses, ports) = (tuple.get(CTA_TUPLE_IP)?.all(), tuple.get(CTA_TUPLE_PROTO)?);
+    let mut end = |port| {
+        Some(SocketAddr::new(from_octets(addresses.next()?.1.0)?, ports.array(port).map_or(0, u16::from_be_bytes)))
+    };
+    Some((u8::from_be_bytes(ports.array(CTA_PROTO_NUM)?), end(CTA_PROTO_SRC_PORT)?, end(CTA_PROTO_DST_PORT)?))
+}
+
+/// The least address and the least port of a range. The kernel takes them for the greatest, too.
+fn nat(kind: u16, to: SocketAddr) -> DefaultNla {
+    let address = attribute(Family::of(to.ip()).pick(1, 4), octets(to.ip()));
+    nested(kind, &[address, nested(3, &[attribute(1, to.port().to_be_bytes())])])
+}

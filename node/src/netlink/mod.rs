@@ -1,0 +1,23 @@
+//! The parts of Linux that the Egress gateway uses. Nothing here knows an Egress, and no program is called.
+//!
+//! | file | is |
+//! |---|---|
+//! | `ip` | addresses of either family |
+//! | `socket` | the socket |
+//! | `nft` | nftables |
+//! | `conntrack` | the tracked connections |
+//! | `tickle` | a segment that makes a TCP client speak |
+//! | `network` | links, addresses and routes, as they are |
+//! | `routing` | the agent's own addresses, routes and rules |
+//! | `tunnel` | the VXLAN link |
+//! | `neighbours` | who on the LAN says that it has an address |
+
+pub mod conntrack;
+pub mod ip;
+pub mod neighbours;
+pub mod network;
+pub mod nft;
+pub mod routing;
+pub mod socket;
+pub mod tickle;
+pub mod tunnel;

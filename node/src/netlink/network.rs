@@ -1,0 +1,142 @@
+//! The Node's links, addresses and routes, as they are.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use netlink_packet_route::RouteNetlinkMessage::{GetAddress, GetLink, GetRoute};
+use netlink_packet_route::address::{AddressHeader, AddressMessage, AddressScope};
+use netlink_packet_route::link::{LinkFlags, LinkHeader, LinkMessage};
+use netlink_packet_route::route::{RouteFlags, RouteHeader, RouteMessage, RouteType};
+
+use super::ip::{Family, Mac, from_octets};
+use super::socket::{Attributes, Netlink};
+
+/// The protocol number that marks addresses, routes and rules as the agent's own.
+pub const PROTOCOL: u8 = 76;
+
+const IFLA_ADDRESS: u16 = 1;
+const IFLA_IFNAME: u16 = 3;
+const IFLA_MTU: u16 = 4;
+const IFLA_MASTER: u16 = 10;
+const IFLA_LINKINFO: u16 = 18;
+const IFLA_INFO_KIND: u16 = 1;
+const IFLA_IFALIAS: u16 = 20;
+const IFA_ADDRESS: u16 = 1;
+const IFA_LOCAL: u16 = 2;
+const IFA_CACHEINFO: u16 = 6;
+const IFA_PROTO: u16 = 11;
+const RTA_DST: u16 = 1;
+const RTA_OIF: u16 = 4;
+const RTA_GATEWAY: u16 = 5;
+const RTA_TABLE: u16 = 15;
+
+pub struct Link {
+    pub name: String,
+    /// `bridge`, `veth` and so on. It is empty for hardware.
+    pub kind: String,
+    pub alias: String,
+    pub mac: Option<Mac>,
+    pub mtu: u32,
+    /// The bridge of which it is a port.
+    pub master: Option<u32>,
+    pub flags: LinkFlags,
+}
+
+#[derive(Clone, Copy)]
+pub struct Address {
+    pub link: u32,
+    pub network: IpNet,
+    pub is_global: bool,
+    pub is_ours: bool,
+    pub seconds_left: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    pub table: u32,
+    pub destination: IpNet,
+    pub gateway: Option<IpAddr>,
+    pub link: u32,
+}
+
+pub struct Network {
+    pub links: BTreeMap<u32, Link>,
+    pub addresses: Vec<Address>,
+    pub main_routes: Vec<Route>,
+    pub our_routes: Vec<Route>,
+}
+
+impl Network {
+    pub fn read(netlink: &Netlink) -> io::Result<Network> {
+        let links = netlink.dump("listing links", GetLink(LinkMessage::default()), link)?.into_iter().collect();
+        let addresses = netlink.dump("listing addresses", GetAddress(AddressMessage::default()), address)?;
+        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), route)?;
+        let (main_routes, our_routes) =
+            routes.into_iter().partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
+        Ok(Network { links, addresses, main_routes, our_routes })
+    }
+
+    pub fn link_named(&self, name: &str) -> Option<u32> {
+        self.links.iter().find(|(_, link)| link.name == name).map(|(index, _)| *index)
+    }
+
+    /// The global addresses that the agent has put on links.
+    pub fn ours(&self) -> impl Iterator<Item = &Address> {
+        self.addresses.iter().filter(|it| it.is_global && it.is_ours)
+    }
+
+    /// The global addresses that others have put on links.
+    pub fn theirs(&self) -> impl Iterator<Item = &Address> {
+        self.addresses.iter().filter(|it| it.is_global && !it.is_ours)
+    }
+
+    /// The most specific route of the main table.
+    pub fn route_to(&self, address: IpAddr) -> Option<&Route> {
+        let routes = self.main_routes.iter().rev().filter(|route| route.destination.contains(&address));
+        routes.max_by_key(|route| route.destination.prefix_len())
+    }
+}
+
+fn link(payload: &[u8]) -> Option<(u32, Link)> {
+    let (header, attributes) = (LinkHeader::parse(payload).ok()?, Attributes(payload.get(16..)?));
+    let link = Link {
+        name: attributes.text(IFLA_IFNAME)?,
+        kind: attributes.get(IFLA_LINKINFO).and_then(|it| it.text(IFLA_INFO_KIND)).unwrap_or_default(),
+        alias: attributes.text(IFLA_IFALIAS).unwrap_or_default(),
+        mac: attributes.array(IFLA_ADDRESS),
+        mtu: u32::from_ne_bytes(attributes.array(IFLA_MTU)?),
+        master: attributes.array(IFLA_MASTER).map(u32::from_ne_bytes),
+        flags: header.flags,
+    };
+    Some((header.index, link))
+}
+
+fn address(payload: &[u8]) -> Option<Address> {
+    let (header, attributes) = (AddressHeader::parse(payload).ok()?, Attributes(payload.get(8..)?));
+    let address = from_octets(attributes.get(IFA_LOCAL).or(attributes.get(IFA_ADDRESS))?.0)?;
+    Some(Address {
+        link: header.index,
+        network: IpNet::new(address, header.prefix_len).ok()?,
+        is_global: header.scope == AddressScope::Universe,
+        is_ours: attributes.array(IFA_PROTO) == Some([PROTOCOL]),
+        seconds_left: u32::from_ne_bytes(*attributes.get(IFA_CACHEINFO)?.0.get(4..)?.first_chunk()?),
+    })
+}
+
+fn route(payload: &[u8]) -> Option<Route> {
+    let (header, attributes) = (RouteHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
+    let counts = header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
+    let family = Family::from_netlink(header.address_family).filter(|_| counts && header.kind == RouteType::Unicast)?;
+    let address = |kind| from_octets(attributes.get(kind)?.0);
+    let destination = address(RTA_DST).unwrap_or(family.everything().addr());
+    Some(Route {
+        table: u32::from_ne_bytes(attributes.array(RTA_TABLE)?),
+        destination: IpNet::new(destination, header.destination_prefix_length).ok()?,
+        gateway: address(RTA_GATEWAY),
+        link: u32::from_ne_bytes(attributes.array(RTA_OIF)?),
+    })
+    // What the kernel has learnt of a path's MTU is listed like a route.
+    .filter(|_| !header.flags.contains(RouteFlags::Cloned))
+}

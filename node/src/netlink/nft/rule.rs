@@ -1,0 +1,257 @@
+//! Rules, in the words of nft(8). Each test loads a field into the first register, and looks at it there.
+
+use netlink_packet_core::DefaultNla;
+use netlink_packet_netfilter::nftables::{
+    Bitwise, Cmp, DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute, Lookup, Meta, MetaKey,
+    Operator, Payload, Register, Verdict, VerdictAttribute,
+};
+
+use crate::netlink::ip::Family;
+use crate::netlink::socket::{attribute, encoded};
+
+const REGISTER: Register = Register::Reg1;
+/// The same register, where an attribute is a plain number.
+const NFT_REG_1: u32 = 1;
+
+/// Something about a packet.
+#[derive(Clone, Copy)]
+pub enum Field {
+    Meta(MetaKey),
+    /// An offset and a length in bytes, from the start of the network header.
+    Network(u32, u32),
+    /// The same from the start of the transport header.
+    Transport(u32, u32),
+    /// `ip saddr` and `ip daddr`, or those of IPv6.
+    Source,
+    Destination,
+    /// `ct original ip saddr`: who began the connection.
+    Initiator,
+    /// `ct reply ip daddr`: the source that the other end sees.
+    Translated,
+    /// `ct state` and `ct direction`.
+    State,
+    Direction,
+    /// `fib daddr type`.
+    DestinationType,
+}
+
+#[derive(Clone, Default)]
+pub struct Rule {
+    family: Option<Family>,
+    pub(super) expressions: Vec<ListAttribute<ExpressionAttribute>>,
+}
+
+/// Each set of addresses exists once for each family.
+pub(super) fn set_name(name: &str, family: Family) -> String {
+    format!("{name}{}", family.pick(4, 6))
+}
+
+pub(super) fn verdict(code: Verdict, chain: Option<&str>) -> DataAttribute {
+    let chain = chain.map(|chain| VerdictAttribute::Chain(chain.to_owned()));
+    DataAttribute::Verdict([VerdictAttribute::Code(code)].into_iter().chain(chain).collect())
+}
+
+fn number(kind: u16, value: u32) -> DefaultNla {
+    attribute(kind, value.to_be_bytes())
+}
+
+impl Rule {
+    pub fn any() -> Rule {
+        Rule::default()
+    }
+
+    /// A rule for the packets of one family, which uses that family's fields and sets.
+    pub fn ip(family: Family) -> Rule {
+        Rule::ether_type(family, family.pick(0x0800, 0x86dd))
+    }
+
+    pub fn arp() -> Rule {
+        Rule::ether_type(Family::V4, 0x0806)
+    }
+
+    fn ether_type(family: Family, ether_type: u16) -> Rule {
+        let rule = Rule { family: Some(family), expressions: Vec::new() };
+        rule.is(Field::Meta(MetaKey::EtherTypeProtocol), ether_type.to_be_bytes())
+    }
+
+    pub fn is(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
+        self.load(field).compare(Operator::Equal, value)
+    }
+
+    pub fn has_any_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
+        self.load(field).bits(bits, [0; N]).compare(Operator::NotEqual, [0; N])
+    }
+
+    pub fn within(self, field: Field, set: &str) -> Rule {
+        self.load(field).look_up(set, Lookup::Flags(0))
+    }
+
+    pub fn outside(self, field: Field, set: &str) -> Rule {
+        self.load(field).look_up(set, Lookup::Flags(1))
+    }
+
+    /// Whether a set of marks has this one, whatever the packet is.
+    pub fn set_has(self, set: &str, mark: u32) -> Rule {
+        // nft(8) could not list a rule that looks up a constant.
+        self.load(Field::Meta(MetaKey::Mark)).bits([0; 4], mark.to_ne_bytes()).look_up(set, Lookup::Flags(0))
+    }
+
+    pub fn l4proto(self, protocol: u8) -> Rule {
+        self.is(Field::Meta(MetaKey::L4Proto), [protocol])
+    }
+
+    pub fn iifname(self, name: &str) -> Rule {
+        self.is(Field::Meta(MetaKey::Iifname), format!("{name}\0"))
+    }
+
+    pub fn oifname(self, name: &str) -> Rule {
+        self.is(Field::Meta(MetaKey::Oifname), format!("{name}\0"))
+    }
+
+    pub fn has_mark(self, mask: u32, value: u32) -> Rule {
+        let masked = self.load(Field::Meta(MetaKey::Mark)).bits(mask.to_ne_bytes(), [0; 4]);
+        masked.compare(Operator::Equal, value.to_ne_bytes())
+    }
+
+    pub fn set_mark(self, mask: u32, value: u32) -> Rule {
+        self.load(Field::Meta(MetaKey::Mark)).bits((!mask).to_ne_bytes(), value.to_ne_bytes()).store(MetaKey::Mark)
+    }
+
+    /// `meta pkttype set host`.
+    pub fn set_for_host(self) -> Rule {
+        self.immediate(REGISTER, DataAttribute::Value(vec![0])).store(MetaKey::PacketType)
+    }
+
+    /// `ether daddr set FIELD map @MAP`.
+    pub fn set_destination_mac(self, field: Field, map: &str) -> Rule {
+        let store = vec![Payload::SourceRegister(REGISTER), Payload::Base(0), Payload::Offset(0), Payload::Len(6)];
+        self.load(field).look_up(map, Lookup::DestinationRegister(REGISTER)).then(Expressions::Payload(store))
+    }
+
+    /// `tcp option maxseg size set SIZE`, which never raises it.
+    pub fn clamp_segment(self, size: u16) -> Rule {
+        // The option's type, the offset and length in it, "an option of TCP", and the register.
+        let option = vec![attribute(2, [2]), number(3, 2), number(4, 2), number(6, 1), number(7, NFT_REG_1)];
+        self.immediate(REGISTER, DataAttribute::Value(size.to_be_bytes().into())).other("exthdr", option)
+    }
+
+    /// `snat to ip saddr`, or `snat to ip saddr map @MAP`.
+    pub fn snat(self, map: Option<&str>) -> Rule {
+        // The type, the family, and the register.
+        let nat = vec![number(1, 0), number(2, self.family().pick(2, 10)), number(3, NFT_REG_1)];
+        let mapped = |rule: Rule, map| rule.look_up(map, Lookup::DestinationRegister(REGISTER));
+        map.into_iter().fold(self.load(Field::Source), mapped).other("nat", nat)
+    }
+
+    /// `limit rate over RATE bytes/second burst BURST bytes`.
+    pub fn exceeds(self, rate: u64, burst: u32) -> Rule {
+        let (rate, second) = (attribute(1, rate.to_be_bytes()), attribute(2, 1u64.to_be_bytes()));
+        // The last two mean "bytes" and "over".
+        self.other("limit", vec![rate, second, number(3, burst), number(4, 1), number(5, 1)])
+    }
+
+    pub fn counter(self) -> Rule {
+        self.other("counter", Vec::new())
+    }
+
+    pub fn notrack(self) -> Rule {
+        self.other("notrack", Vec::new())
+    }
+
+    pub fn vmap(self, field: Field, map: &str) -> Rule {
+        self.load(field).look_up(map, Lookup::DestinationRegister(Register::Verdict))
+    }
+
+    pub fn accept(self) -> Rule {
+        self.immediate(Register::Verdict, verdict(Verdict::Other(1), None))
+    }
+
+    pub fn discard(self) -> Rule {
+        self.immediate(Register::Verdict, verdict(Verdict::Other(0), None))
+    }
+
+    pub fn goto(self, chain: &str) -> Rule {
+        self.immediate(Register::Verdict, verdict(Verdict::Goto, Some(chain)))
+    }
+
+    pub fn jump(self, chain: &str) -> Rule {
+        self.immediate(Register::Verdict, verdict(Verdict::Jump, Some(chain)))
+    }
+
+    /// The rule's comment in the kernel. Rules are compared by it, because the kernel lists them in other words.
+    pub(super) fn digest(&self) -> String {
+        format!("{:016x}", xxhash_rust::xxh3::xxh3_64(&encoded(&self.expressions)))
+    }
+
+    fn family(&self) -> Family {
+        self.family.expect("a rule that reads addresses is of a family")
+    }
+
+    fn load(self, field: Field) -> Rule {
+        let payload = |base, offset, length| {
+            let register = Payload::DestinationRegister(REGISTER);
+            Expressions::Payload(vec![register, Payload::Base(base), Payload::Offset(offset), Payload::Len(length)])
+        };
+        // The register, a key of `enum nft_ct_keys`, and the direction.
+        let ct = |key, direction: Option<u8>| {
+            let attributes = [number(1, NFT_REG_1), number(2, key)].into_iter();
+            other("ct", attributes.chain(direction.map(|it| attribute(3, [it]))).collect())
+        };
+        let load = match field {
+            Field::Meta(key) => Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(REGISTER)]),
+            Field::Network(offset, length) => payload(1, offset, length),
+            Field::Transport(offset, length) => payload(2, offset, length),
+            Field::Source => payload(1, self.family().pick(12, 8), self.family().width()),
+            Field::Destination => payload(1, self.family().pick(16, 24), self.family().width()),
+            Field::Initiator => ct(self.family().pick(19, 21), Some(0)),
+            Field::Translated => ct(self.family().pick(20, 22), Some(1)),
+            Field::State => ct(0, None),
+            Field::Direction => ct(1, None),
+            // The register, "the type", and "of the destination".
+            Field::DestinationType => other("fib", vec![number(1, NFT_REG_1), number(2, 3), number(3, 2)]),
+        };
+        self.then(load)
+    }
+
+    fn compare(self, operator: Operator, value: impl Into<Vec<u8>>) -> Rule {
+        let data = Cmp::Data(DataAttribute::Value(value.into()));
+        self.then(Expressions::Cmp(vec![Cmp::SourceRegister(REGISTER), Cmp::Op(operator), data]))
+    }
+
+    fn bits<const N: usize>(self, and: [u8; N], xor: [u8; N]) -> Rule {
+        self.then(Expressions::Bitwise(vec![
+            Bitwise::SourceRegister(REGISTER),
+            Bitwise::DestinationRegister(REGISTER),
+            Bitwise::Length(u32::try_from(N).expect("fits a register")),
+            Bitwise::Mask(DataAttribute::Value(and.into())),
+            Bitwise::Xor(DataAttribute::Value(xor.into())),
+        ]))
+    }
+
+    fn look_up(self, set: &str, how: Lookup) -> Rule {
+        let set = self.family.map_or_else(|| set.to_owned(), |family| set_name(set, family));
+        self.then(Expressions::Lookup(vec![Lookup::Set(set), Lookup::SourceRegister(REGISTER), how]))
+    }
+
+    fn store(self, key: MetaKey) -> Rule {
+        self.then(Expressions::Meta(vec![Meta::Key(key), Meta::SourceRegister(REGISTER)]))
+    }
+
+    fn immediate(self, register: Register, data: DataAttribute) -> Rule {
+        self.then(Expressions::Immediate(vec![Immediate::DestinationRegister(register), Immediate::Data(data)]))
+    }
+
+    fn other(self, name: &str, attributes: Vec<DefaultNla>) -> Rule {
+        self.then(other(name, attributes))
+    }
+
+    fn then(mut self, expression: Expressions) -> Rule {
+        self.expressions.push(expression.into());
+        self
+    }
+}
+
+/// An expression that the netlink crate has no type for.
+fn other(name: &str, attributes: Vec<DefaultNla>) -> Expressions {
+    Expressions::Other { expression_type: name.to_owned(), attributes }
+}

@@ -1,0 +1,129 @@
+//! A table, as it is wanted.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use netlink_packet_netfilter::nftables::{InetHookNumber, NfTablesMessage};
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+
+use super::rule::{Rule, set_name};
+use crate::netlink::ip::{Family, Networks, octets};
+
+#[derive(Clone, Copy, Debug)]
+pub struct TableId(pub NetfilterProtoFamily, pub &'static str);
+
+impl TableId {
+    pub(super) fn name(self) -> String {
+        self.1.to_owned()
+    }
+
+    pub(super) fn message(self, message: NfTablesMessage) -> NetfilterMessage {
+        NetfilterMessage::new(NetfilterHeader::new(self.0, 0, 0), message)
+    }
+}
+
+/// What an element has besides its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    None,
+    /// The key is the first behind an interval.
+    End,
+    Data(Vec<u8>),
+    Goto(String),
+    Comment(String),
+    Timeout(Duration),
+}
+
+pub type Elements = BTreeMap<Vec<u8>, Value>;
+
+/// The kernel cannot change the kind of a set, so a set whose kind changes needs a new name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SetKind {
+    Plain,
+    Intervals,
+    Timed,
+    ToAddress,
+    ToMac,
+    ToChain,
+}
+
+pub struct Set {
+    /// The family of its keys. Without one they are marks.
+    pub family: Option<Family>,
+    pub kind: SetKind,
+    pub elements: Elements,
+}
+
+/// Where a base chain gets its packets, and with which priority.
+#[derive(Debug)]
+pub enum Hook {
+    Filter(InetHookNumber, i32),
+    Snat(i32),
+    /// Whatever is sent on this link.
+    Egress(String),
+}
+
+pub struct Chain {
+    pub hook: Option<Hook>,
+    pub rules: Vec<Rule>,
+}
+
+impl Chain {
+    /// The chain's comment in the kernel, by which a change of its hook is noticed.
+    pub(super) fn comment(&self) -> Option<String> {
+        self.hook.as_ref().map(|hook| format!("{hook:?}").replace('"', ""))
+    }
+}
+
+pub struct Table {
+    pub id: TableId,
+    pub(super) sets: BTreeMap<String, Set>,
+    pub(super) chains: BTreeMap<String, Chain>,
+}
+
+impl Table {
+    pub fn new(id: TableId) -> Table {
+        Table { id, sets: BTreeMap::new(), chains: BTreeMap::new() }
+    }
+
+    pub fn chain(&mut self, name: &str, hook: Option<Hook>, rules: impl IntoIterator<Item = Rule>) {
+        self.chains.insert(name.to_owned(), Chain { hook, rules: rules.into_iter().collect() });
+    }
+
+    /// An empty set of marks, whose elements expire.
+    pub fn timed_set(&mut self, name: &str) {
+        self.sets.insert(name.to_owned(), Set { family: None, kind: SetKind::Timed, elements: Elements::new() });
+    }
+
+    /// A map for each family.
+    pub fn map(&mut self, name: &str, kind: SetKind, elements: impl IntoIterator<Item = (IpAddr, Value)>) {
+        let elements = elements.into_iter().map(|(address, value)| (octets(address), value));
+        let (v4, v6) = elements.partition(|(key, _)| key.len() == 4);
+        for (family, elements) in [(Family::V4, v4), (Family::V6, v6)] {
+            self.sets.insert(set_name(name, family), Set { family: Some(family), kind, elements });
+        }
+    }
+
+    /// A set for each family.
+    pub fn set(&mut self, name: &str, addresses: impl IntoIterator<Item = IpAddr>) {
+        self.map(name, SetKind::Plain, addresses.into_iter().map(|address| (address, Value::None)));
+    }
+
+    /// A set of intervals for each family.
+    pub fn networks(&mut self, name: &str, networks: &Networks) {
+        let mut bounds = BTreeMap::new();
+        for network in networks.all() {
+            // A network that begins where another ends continues that one.
+            if bounds.remove(&network.network()).is_none() {
+                bounds.insert(network.network(), Value::None);
+            }
+            let behind = match network.broadcast() {
+                IpAddr::V4(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V4(it.into())),
+                IpAddr::V6(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V6(it.into())),
+            };
+            bounds.extend(behind.map(|behind| (behind, Value::End)));
+        }
+        self.map(name, SetKind::Intervals, bounds);
+    }
+}

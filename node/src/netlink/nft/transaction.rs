@@ -1,0 +1,235 @@
+//! Changes that every packet sees together or not at all.
+
+use std::io;
+
+use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_netfilter::nftables::{
+    self as nft, ChainAttribute, ChainMessage, DataAttribute, DevHookNumber, InetHookNumber, ListAttribute,
+    NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetElementAttribute, SetElementFlags, SetElementList,
+    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableMessage, Verdict,
+};
+use netlink_packet_netfilter::none::ControlMessage;
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
+
+use super::present::Present;
+use super::rule::{Rule, verdict};
+use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value};
+use crate::netlink::socket::{Netlink, Requests};
+
+/// The elements of one message are one attribute, which has at most 64 KiB.
+const ELEMENTS_MAX: usize = 256;
+/// The types by which nft(8) shows keys and values, each with its length.
+const IPV4: (u32, u32) = (7, 4);
+const IPV6: (u32, u32) = (8, 16);
+const MAC: (u32, u32) = (9, 6);
+const MARK: (u32, u32) = (19, 4);
+const VERDICT: (u32, u32) = (0xffff_ff00, 16);
+
+pub struct Transaction(Requests);
+
+impl Transaction {
+    pub fn begin() -> Transaction {
+        let mut transaction = Transaction(Requests::default());
+        transaction.control(ControlMessage::BatchBegin);
+        transaction
+    }
+
+    pub fn commit(mut self, netlink: &Netlink) -> io::Result<()> {
+        if self.0.count() == 1 {
+            return Ok(());
+        }
+        self.control(ControlMessage::BatchEnd);
+        netlink.send(&self.0, |_| {})
+    }
+
+    /// Changes what differs. Whatever is removed goes after all that refers to it.
+    pub fn update(&mut self, wanted: &Table, present: &Present) {
+        let id = wanted.id;
+        if present.is_empty() {
+            self.push(id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table(id)));
+        }
+        let mut stale = Vec::new();
+        for (name, chain) in &wanted.chains {
+            match present.chains.get(name) {
+                Some((comment, _)) if *comment != chain.comment() => {
+                    self.remove_chain(id, name);
+                    self.add_chain(id, name, chain);
+                }
+                Some((_, digests)) if chain.rules.iter().map(Rule::digest).eq(digests.iter().cloned()) => continue,
+                Some(_) => {}
+                None => self.add_chain(id, name, chain),
+            }
+            stale.push((name, chain));
+        }
+        for (name, set) in &wanted.sets {
+            match present.sets.get(name) {
+                Some(elements) if *elements == set.elements => {}
+                // The two bounds of an interval cannot change apart.
+                Some(_) if set.kind == SetKind::Intervals => self.replace_elements(id, name, &set.elements),
+                Some(elements) => {
+                    self.remove_elements(id, name, missing(elements, &set.elements).map(|(key, _)| key));
+                    self.add_elements(id, name, missing(&set.elements, elements));
+                }
+                None => {
+                    self.add_set(id, name, set);
+                    self.add_elements(id, name, &set.elements);
+                }
+            }
+        }
+        for (name, chain) in stale {
+            self.replace_rules(id, name, &chain.rules);
+        }
+        let unwanted = present.chains.keys().filter(|name| !wanted.chains.contains_key(*name));
+        unwanted.clone().for_each(|name| self.replace_rules(id, name, &[]));
+        for name in present.sets.keys().filter(|name| !wanted.sets.contains_key(*name)) {
+            let attributes = vec![SetAttribute::Table(id.name()), SetAttribute::Name(name.clone())];
+            self.push(id, name, 0, NfTablesMessage::DeleteSet(SetMessage { attributes }));
+        }
+        unwanted.for_each(|name| self.remove_chain(id, name));
+    }
+
+    /// Creates the table, its chains and its sets where they are missing, and leaves alone what they contain.
+    pub fn declare(&mut self, wanted: &Table) {
+        self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table(wanted.id)));
+        wanted.chains.iter().for_each(|(name, chain)| self.add_chain(wanted.id, name, chain));
+        wanted.sets.iter().for_each(|(name, set)| self.add_set(wanted.id, name, set));
+    }
+
+    /// Gives the sets of a table their elements, whatever they have now.
+    pub fn refill(&mut self, wanted: &Table) {
+        wanted.sets.iter().for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
+    }
+
+    pub fn remove_table(&mut self, id: TableId) {
+        self.push(id, "", 0, NfTablesMessage::DeleteTable(table(id)));
+    }
+
+    pub fn replace_rules(&mut self, id: TableId, chain: &str, rules: &[Rule]) {
+        let place = vec![RuleAttribute::Table(id.name()), RuleAttribute::Chain(chain.to_owned())];
+        self.push(id, chain, 0, NfTablesMessage::DeleteRule(RuleMessage { attributes: place.clone() }));
+        for rule in rules {
+            let mut attributes = place.clone();
+            attributes.push(RuleAttribute::Expressions(rule.expressions.clone()));
+            attributes.push(RuleAttribute::UserData(comment(&rule.digest())));
+            self.push(id, chain, NLM_F_CREATE | NLM_F_APPEND, NfTablesMessage::NewRule(RuleMessage { attributes }));
+        }
+    }
+
+    /// An element that exists fails the transaction.
+    pub fn add_elements<'a>(
+        &mut self,
+        id: TableId,
+        set: &str,
+        all: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>,
+    ) {
+        let all: Vec<_> = all.into_iter().map(|(key, value)| element(key, value)).collect();
+        for part in all.chunks(ELEMENTS_MAX) {
+            self.push(id, set, NLM_F_CREATE | NLM_F_EXCL, NfTablesMessage::NewSetElement(list(id, set, part)));
+        }
+    }
+
+    /// An element that is missing or has expired fails the transaction.
+    pub fn remove_elements<'a>(&mut self, id: TableId, set: &str, keys: impl IntoIterator<Item = &'a Vec<u8>>) {
+        let all: Vec<_> = keys.into_iter().map(|key| element(key, &Value::None)).collect();
+        for part in all.chunks(ELEMENTS_MAX) {
+            self.push(id, set, 0, NfTablesMessage::DeleteSetElement(list(id, set, part)));
+        }
+    }
+
+    fn replace_elements(&mut self, id: TableId, set: &str, elements: &Elements) {
+        self.push(id, set, 0, NfTablesMessage::DeleteSetElement(list(id, set, &[])));
+        self.add_elements(id, set, elements);
+    }
+
+    fn add_set(&mut self, id: TableId, name: &str, set: &Set) {
+        let key = set.family.map_or(MARK, |family| family.pick(IPV4, IPV6));
+        let (flags, data) = match set.kind {
+            SetKind::Plain => (SetFlags::empty(), None),
+            SetKind::Intervals => (SetFlags::Interval, None),
+            SetKind::Timed => (SetFlags::Timeout, None),
+            SetKind::ToAddress => (SetFlags::Map, Some(key)),
+            SetKind::ToMac => (SetFlags::Map, Some(MAC)),
+            SetKind::ToChain => (SetFlags::Map, Some(VERDICT)),
+        };
+        let mut attributes = vec![
+            SetAttribute::Table(id.name()),
+            SetAttribute::Name(name.to_owned()),
+            // The kernel demands one, though rules find the set by its name.
+            SetAttribute::Id(0),
+            SetAttribute::Flags(flags),
+            SetAttribute::KeyType(key.0),
+            SetAttribute::KeyLen(key.1),
+        ];
+        if let Some((kind, length)) = data {
+            attributes.extend([SetAttribute::DataType(kind), SetAttribute::DataLen(length)]);
+        }
+        self.push(id, name, NLM_F_CREATE, NfTablesMessage::NewSet(SetMessage { attributes }));
+    }
+
+    fn add_chain(&mut self, id: TableId, name: &str, chain: &Chain) {
+        let mut attributes = vec![ChainAttribute::Table(id.name()), ChainAttribute::Name(name.to_owned())];
+        attributes.extend(chain.comment().map(|text| ChainAttribute::UserData(comment(&text))));
+        if let Some(hook) = &chain.hook {
+            let (kind, number, priority, link) = match hook {
+                Hook::Filter(number, priority) => ("filter", (*number).into(), *priority, None),
+                Hook::Snat(priority) => ("nat", InetHookNumber::PostRouting.into(), *priority, None),
+                // It comes last, so that it sees what others have made of the packet.
+                Hook::Egress(link) => ("filter", DevHookNumber::Egress.into(), i32::MAX, Some(link.clone())),
+            };
+            let mut hook = vec![nft::Hook::Number(number), nft::Hook::Priority(priority.cast_unsigned())];
+            hook.extend(link.map(nft::Hook::NetDeviceName));
+            attributes.extend([ChainAttribute::Type(kind.to_owned()), ChainAttribute::Hook(hook)]);
+        }
+        self.push(id, name, NLM_F_CREATE, NfTablesMessage::NewChain(ChainMessage { attributes }));
+    }
+
+    fn remove_chain(&mut self, id: TableId, name: &str) {
+        let attributes = vec![ChainAttribute::Table(id.name()), ChainAttribute::Name(name.to_owned())];
+        self.push(id, name, 0, NfTablesMessage::DeleteChain(ChainMessage { attributes }));
+    }
+
+    fn push(&mut self, id: TableId, object: &str, flags: u16, message: NfTablesMessage) {
+        let purpose = format!("nftables: {:?} {object} in {:?} {}", message.message_type(), id.0, id.1);
+        self.0.push(purpose, flags, id.message(message));
+    }
+
+    fn control(&mut self, message: ControlMessage) {
+        let header =
+            NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, u8::from(NetfilterSubsystem::NfTables).into());
+        self.0.push("nftables", 0, NetfilterMessage::new(header, message));
+    }
+}
+
+/// The elements that `others` lacks, or has with another value.
+fn missing<'a>(elements: &'a Elements, others: &'a Elements) -> impl Iterator<Item = (&'a Vec<u8>, &'a Value)> {
+    elements.iter().filter(|(key, value)| others.get(*key) != Some(value))
+}
+
+fn table(id: TableId) -> TableMessage {
+    TableMessage { attributes: vec![TableAttribute::Name(id.name())] }
+}
+
+/// Without elements it means all of the set's.
+fn list(id: TableId, set: &str, elements: &[ListAttribute<SetElementAttribute>]) -> SetElementMessage {
+    let mut attributes = vec![SetElementList::Table(id.name()), SetElementList::Set(set.to_owned())];
+    attributes.extend((!elements.is_empty()).then(|| SetElementList::Elements(elements.to_vec())));
+    SetElementMessage { attributes }
+}
+
+fn element(key: &[u8], value: &Value) -> ListAttribute<SetElementAttribute> {
+    let key = SetElementAttribute::Key(DataAttribute::Value(key.to_vec()));
+    let value = match value {
+        Value::None => return ListAttribute::Element(vec![key]),
+        Value::End => SetElementAttribute::Flags(SetElementFlags::IntervalEnd),
+        Value::Data(data) => SetElementAttribute::Data(DataAttribute::Value(data.clone())),
+        Value::Goto(chain) => SetElementAttribute::Data(verdict(Verdict::Goto, Some(chain))),
+        Value::Comment(text) => SetElementAttribute::UserData(comment(text)),
+        // To the kernel, 0 means for ever.
+        Value::Timeout(time) => SetElementAttribute::Timeout(u64::try_from(time.as_millis()).unwrap_or(0).max(10)),
+    };
+    ListAttribute::Element(vec![key, value])
+}
+
+fn comment(text: &str) -> Vec<u8> {
+    [&[0, u8::try_from(text.len() + 1).expect("comments are short")], text.as_bytes(), &[0]].concat()
+}

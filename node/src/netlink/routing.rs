@@ -1,0 +1,121 @@
+//! The agent's own addresses, routes and rules.
+
+use std::io;
+use std::net::IpAddr;
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
+use netlink_packet_route::RouteNetlinkMessage::{
+    DelAddress, DelRoute, DelRule, GetRule, NewAddress, NewRoute, NewRule,
+};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
+};
+use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteScope, RouteType};
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage};
+
+use super::ip::Family;
+use super::network::{PROTOCOL, Route};
+use super::socket::{Attributes, Netlink};
+
+const FRA_PRIORITY: u16 = 6;
+const FRA_FWMARK: u16 = 10;
+const FRA_TABLE: u16 = 15;
+const FRA_FWMASK: u16 = 16;
+const FRA_PROTOCOL: u16 = 21;
+
+/// Adds or renews an address that the Node never chooses as its own source.
+pub fn put_address(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
+    let (mut message, mut lifetimes) = (address_message(link, address), CacheInfo::default());
+    lifetimes.ifa_valid = seconds;
+    message.attributes.extend([
+        AddressAttribute::CacheInfo(lifetimes),
+        AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute),
+        AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)),
+    ]);
+    netlink.request(format!("adding {address}"), NLM_F_CREATE | NLM_F_REPLACE, NewAddress(message))
+}
+
+pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Result<()> {
+    netlink.request(format!("removing {address}"), 0, DelAddress(address_message(link, address)))
+}
+
+fn address_message(link: u32, address: IpAddr) -> AddressMessage {
+    let (mut message, family) = (AddressMessage::default(), Family::of(address));
+    (message.header.family, message.header.prefix_len) = (family.netlink(), family.pick(32, 128));
+    message.header.index = link;
+    if matches!(address, IpAddr::V4(address) if address.is_link_local()) {
+        message.header.scope = AddressScope::Host;
+    }
+    message.attributes.push(AddressAttribute::Local(address));
+    message
+}
+
+pub fn add_route(netlink: &Netlink, route: &Route) -> io::Result<()> {
+    let purpose = format!("adding a route to {} in table {}", route.destination, route.table);
+    netlink.request(purpose, NLM_F_CREATE, NewRoute(route_message(route)))
+}
+
+pub fn remove_route(netlink: &Netlink, route: &Route) -> io::Result<()> {
+    let purpose = format!("removing the route to {} in table {}", route.destination, route.table);
+    netlink.request(purpose, 0, DelRoute(route_message(route)))
+}
+
+fn route_message(route: &Route) -> RouteMessage {
+    let (mut message, destination) = (RouteMessage::default(), route.destination.addr());
+    message.header.address_family = Family::of(destination).netlink();
+    message.header.destination_prefix_length = route.destination.prefix_len();
+    (message.header.protocol, message.header.kind) = (PROTOCOL.into(), RouteType::Unicast);
+    message.header.scope = if route.gateway.is_some() { RouteScope::Universe } else { RouteScope::Link };
+    message.attributes = vec![RouteAttribute::Table(route.table), RouteAttribute::Oif(route.link)];
+    message.attributes.push(RouteAttribute::Destination(destination.into()));
+    message.attributes.extend(route.gateway.map(|gateway| RouteAttribute::Gateway(gateway.into())));
+    message
+}
+
+/// `fwmark MARK/MASK lookup TABLE`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct MarkRule {
+    pub family: Family,
+    pub priority: u32,
+    pub mark: u32,
+    pub mask: u32,
+    pub table: u32,
+}
+
+/// Makes the agent's rules equal to these.
+pub fn set_rules(netlink: &Netlink, wanted: &[MarkRule]) -> io::Result<()> {
+    let present = netlink.dump("listing routing rules", GetRule(RuleMessage::default()), MarkRule::read)?;
+    for rule in wanted.iter().filter(|rule| !present.contains(rule)) {
+        netlink.request("adding a routing rule", NLM_F_CREATE, NewRule(rule.message()))?;
+    }
+    let mut unwanted = present.iter().filter(|rule| !wanted.contains(rule));
+    unwanted.try_for_each(|rule| netlink.request("removing a routing rule", 0, DelRule(rule.message())))
+}
+
+impl MarkRule {
+    fn read(payload: &[u8]) -> Option<MarkRule> {
+        let (header, attributes) = (RuleHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
+        let number = |kind| attributes.array(kind).map(u32::from_ne_bytes);
+        Some(MarkRule {
+            family: Family::from_netlink(header.family)
+                .filter(|_| attributes.array(FRA_PROTOCOL) == Some([PROTOCOL]))?,
+            priority: number(FRA_PRIORITY)?,
+            mark: number(FRA_FWMARK)?,
+            mask: number(FRA_FWMASK)?,
+            table: number(FRA_TABLE)?,
+        })
+    }
+
+    fn message(&self) -> RuleMessage {
+        let mut message = RuleMessage::default();
+        (message.header.family, message.header.action) = (self.family.netlink(), RuleAction::ToTable);
+        message.attributes = vec![
+            RuleAttribute::Priority(self.priority),
+            RuleAttribute::FwMark(self.mark),
+            RuleAttribute::FwMask(self.mask),
+            RuleAttribute::Table(self.table),
+            RuleAttribute::Protocol(PROTOCOL.into()),
+        ];
+        message
+    }
+}

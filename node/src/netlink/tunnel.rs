@@ -1,0 +1,138 @@
+//! The VXLAN link between the Nodes. It sends a frame to the Node whose MAC address the frame has, and learns nothing.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::RouteNetlinkMessage::{DelLink, DelNeighbour, GetNeighbour, NewLink, NewNeighbour, SetLink};
+use netlink_packet_route::link::{
+    AfSpecInet, AfSpecUnspec, InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
+use netlink_packet_route::neighbour::{
+    NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage, NeighbourState,
+};
+
+use super::ip::{Family, Mac, from_octets};
+use super::network::Network;
+use super::routing::put_address;
+use super::socket::{Attributes, Netlink, attribute, nested};
+
+pub const NAME: &str = "holdfast0";
+/// `rp_filter` drops whatever comes in on a link without an address.
+const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 76, 1));
+const IFLA_INET_CONF: u16 = 1;
+const IPV4_DEVCONF_RP_FILTER: u16 = 8;
+const LOOSE: u32 = 2;
+const NDA_DST: u16 = 1;
+const NDA_LLADDR: u16 = 2;
+
+/// The gateway of routes into the tunnel. Nobody has it: it only spares the kernel a neighbour for each destination.
+pub fn next_hop(family: Family) -> IpAddr {
+    family.pick(Ipv4Addr::new(169, 254, 76, 2).into(), Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0x76, 2).into())
+}
+
+/// The MAC address of a Node's end. All releases must agree on it.
+pub fn mac(node: &str) -> Mac {
+    let [_, _, mut mac @ ..] = xxhash_rust::xxh3::xxh3_64(node.as_bytes()).to_be_bytes();
+    // It is unicast, and locally administered.
+    mac[0] = mac[0] & !1 | 2;
+    mac
+}
+
+pub struct Tunnel {
+    pub vni: u32,
+    pub port: u16,
+    pub local: IpAddr,
+    pub mac: Mac,
+    pub mtu: u32,
+    pub peers: BTreeSet<(Mac, IpAddr)>,
+}
+
+impl Tunnel {
+    /// Makes the link equal to this, and returns its index. `network` is read again if the link is new.
+    pub fn put(&self, netlink: &Netlink, network: &mut Network) -> io::Result<u32> {
+        // The kernel cannot change these, so the alias says with which ones the link was made.
+        let alias = format!("VNI {} on port {} of {}", self.vni, self.port, self.local);
+        if !network.links.values().any(|it| it.name == NAME && it.alias == alias && it.mac == Some(self.mac)) {
+            remove(netlink, network)?;
+            self.create(netlink)?;
+            netlink.request(format!("naming {NAME}"), 0, SetLink(message([LinkAttribute::IfAlias(alias)])))?;
+            *network = Network::read(netlink)?;
+        }
+        let index = network.link_named(NAME).ok_or_else(|| io::Error::other(format!("{NAME} was removed")))?;
+        let loose = nested(IFLA_INET_CONF, &[attribute(IPV4_DEVCONF_RP_FILTER, LOOSE.to_ne_bytes())]);
+        let loose = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet(vec![AfSpecInet::Other(loose)])]);
+        let link = &network.links[&index];
+        if link.mtu != self.mtu || !link.flags.contains(LinkFlags::Up) || !is_loose() {
+            let mut message = message([LinkAttribute::Mtu(self.mtu), loose]);
+            let flags = LinkFlags::Up | LinkFlags::Noarp;
+            (message.header.flags, message.header.change_mask) = (flags, flags);
+            netlink.request(format!("opening {NAME} on UDP port {}", self.port), 0, SetLink(message))?;
+        }
+        match network.addresses.iter().find(|it| it.link == index && it.network.addr() == ADDRESS) {
+            None => put_address(netlink, index, ADDRESS, u32::MAX)?,
+            Some(address) if address.is_ours => {}
+            Some(_) => return Err(io::Error::other("the kernel does not mark addresses: Linux 5.18 is needed")),
+        }
+        self.set_peers(netlink, index).map(|()| index)
+    }
+
+    fn create(&self, netlink: &Netlink) -> io::Result<()> {
+        let local = match self.local {
+            IpAddr::V4(local) => InfoVxlan::Local(local),
+            IpAddr::V6(local) => InfoVxlan::Local6(local),
+        };
+        let vxlan = vec![InfoVxlan::Id(self.vni), InfoVxlan::Port(self.port), InfoVxlan::Learning(false), local];
+        let info = vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(vxlan))];
+        let message = message([LinkAttribute::Address(self.mac.into()), LinkAttribute::LinkInfo(info)]);
+        netlink.request(format!("creating the VXLAN link {NAME}"), NLM_F_CREATE | NLM_F_EXCL, NewLink(message))
+    }
+
+    fn set_peers(&self, netlink: &Netlink, link: u32) -> io::Result<()> {
+        let mut all = NeighbourMessage::default();
+        all.header.family = AddressFamily::Bridge;
+        let present = netlink.dump("listing the tunnel's peers", GetNeighbour(all.clone()), |payload| {
+            NeighbourHeader::parse(payload).ok().filter(|header| header.ifindex == link)?;
+            let attributes = Attributes(payload.get(12..)?);
+            Some((attributes.array(NDA_LLADDR)?, from_octets(attributes.get(NDA_DST)?.0)?))
+        })?;
+        let present = BTreeSet::from_iter(present);
+        let message = |(mac, address): &(Mac, IpAddr)| {
+            let mut message = all.clone();
+            (message.header.state, message.header.flags) = (NeighbourState::Permanent, NeighbourFlags::Own);
+            message.header.ifindex = link;
+            message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
+            message.attributes.push(NeighbourAttribute::Destination((*address).into()));
+            message
+        };
+        for peer in present.difference(&self.peers) {
+            netlink.request("removing a peer of the tunnel", 0, DelNeighbour(message(peer)))?;
+        }
+        for peer in self.peers.difference(&present) {
+            netlink.request(
+                "adding a peer to the tunnel",
+                NLM_F_CREATE | NLM_F_REPLACE,
+                NewNeighbour(message(peer)),
+            )?;
+        }
+        Ok(())
+    }
+}
+
+pub fn remove(netlink: &Netlink, network: &Network) -> io::Result<()> {
+    network.link_named(NAME).map_or(Ok(()), |_| netlink.request(format!("removing {NAME}"), 0, DelLink(message([]))))
+}
+
+/// A container may read this setting here, but has to write it by netlink.
+fn is_loose() -> bool {
+    let setting = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{NAME}/rp_filter"));
+    setting.is_ok_and(|text| text.trim().parse() == Ok(LOOSE))
+}
+
+fn message(attributes: impl IntoIterator<Item = LinkAttribute>) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message.attributes = [LinkAttribute::IfName(NAME.to_owned())].into_iter().chain(attributes).collect();
+    message
+}
