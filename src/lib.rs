@@ -1,5 +1,3 @@
-//! Holdfast's binary as a library, so that tests and benches reach its parts.
+//! The server's public modules, at the paths under which they were released.
 
-pub mod server;
-pub mod traces;
-pub mod wire;
+pub use holdfast_server::{grpc as server, traces, wire};

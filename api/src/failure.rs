@@ -20,6 +20,11 @@ pub fn status(reason: Reason, message: impl Into<String>) -> Status {
     Status::with_details(code, message, details.encode_to_vec().into())
 }
 
+/// The status of a call that the controller's state does not allow. Nothing was done.
+pub fn refused(why: &str) -> Status {
+    status(Reason::Refused(crate::v1::failure::Refused { why: why.to_owned() }), why)
+}
+
 /// The reason in a status. `None` if there is none, or none that this release knows.
 pub fn failure(status: &Status) -> Option<Reason> {
     let details = pb::Status::decode(status.details()).ok()?.details;

@@ -5,6 +5,7 @@
 pub mod client;
 pub mod connection;
 mod failure;
+mod timestamp;
 pub mod tls;
 
 mod generated {
@@ -13,9 +14,10 @@ mod generated {
 }
 
 pub use client::{Access, Client, ClientError};
-pub use failure::{FAILURE_TYPE_URL, failure, status};
+pub use failure::{FAILURE_TYPE_URL, failure, refused, status};
 #[doc(inline)]
 pub use generated::holdfast::*;
+pub use timestamp::timestamp;
 
 /// The encoded descriptors of all `.proto` files, for the reflection service.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

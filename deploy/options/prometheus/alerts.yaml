@@ -1,4 +1,4 @@
-# This file is generated from src/metrics/list.yaml.
+# This file is generated from server/src/metrics/list.yaml.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

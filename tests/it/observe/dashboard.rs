@@ -74,7 +74,7 @@ pub fn dashboard(name: &str) -> String {
     let mut dashboard = json!({
         "uid": format!("holdfast-{name}"),
         "title": format!("Holdfast: {name}"),
-        "description": "This dashboard is generated from src/metrics/list.yaml.",
+        "description": "This dashboard is generated from server/src/metrics/list.yaml.",
         "tags": ["holdfast"],
         "links": [{"type": "dashboards", "tags": ["holdfast"], "includeVars": true, "keepTime": true}],
         "schemaVersion": 39,

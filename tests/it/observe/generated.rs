@@ -13,11 +13,11 @@ const RUNBOOKS: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/ru
 const PAGE: &str = "\
 # Metrics and alerts
 
-This page is generated from `src/metrics/list.yaml`.
+This page is generated from `server/src/metrics/list.yaml`.
 [monitoring.md](monitoring.md) says how to collect the metrics, and each alert leads to its runbook.";
 
 const RULES: &str = "\
-# This file is generated from src/metrics/list.yaml.
+# This file is generated from server/src/metrics/list.yaml.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

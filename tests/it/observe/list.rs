@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 use serde::Deserialize;
 
 pub static LIST: LazyLock<Vec<Section>> = LazyLock::new(|| {
-    serde_saphyr::from_str(include_str!("../../../src/metrics/list.yaml")).unwrap_or_else(|error| panic!("{error}"))
+    serde_saphyr::from_str(include_str!("../../../server/src/metrics/list.yaml"))
+        .unwrap_or_else(|error| panic!("{error}"))
 });
 
 #[derive(Deserialize)]

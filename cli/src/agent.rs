@@ -1,0 +1,218 @@
+//! `holdfast agent`: the agent of one Node.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use holdfast_api::Access;
+use holdfast_api::connection::{Connect, Hosts};
+use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
+use holdfast_bridge::translate::duration;
+use holdfast_node::{GatewayOptions, Installation, Options, Replicas, Task};
+use holdfast_server::logging::{self, Format};
+use holdfast_server::serve::Signals;
+use ipnet::IpNet;
+use tracing::info;
+
+use crate::failure::Failure;
+
+/// The options of `holdfast agent`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example: holdfast agent --node-name node1 --endpoints 127.0.0.1:7601")]
+pub struct AgentArgs {
+    /// The name of this Node
+    #[arg(long, env = "HOLDFAST_NODE_NAME", value_name = "NAME", required_unless_present = "cleanup")]
+    node_name: Option<String>,
+    /// All replicas, because only the leader answers
+    #[arg(long, env = "HOLDFAST_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(required_unless_present = "cleanup")]
+    endpoints: Vec<String>,
+    /// Reach these hosts at these addresses, without DNS
+    #[arg(long, env = "HOLDFAST_RESOLVE", value_name = "NAME=IP,...")]
+    resolve: Option<Hosts>,
+    /// The authorities of the replicas' certificates; without them connections are in plain text
+    #[arg(long, env = "HOLDFAST_CERTIFICATE_AUTHORITY", value_name = "FILE")]
+    certificate_authority: Option<PathBuf>,
+    /// A token of a Pod on this Node, for the audience holdfast
+    #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "FILE", requires = "certificate_authority")]
+    token_file: Option<PathBuf>,
+    /// A certificate of the user system:node:NAME, instead of a token
+    #[arg(long, env = "HOLDFAST_CLIENT_CERTIFICATE", value_name = "FILE")]
+    #[arg(requires_all = ["certificate_authority", "client_key"])]
+    client_certificate: Option<PathBuf>,
+    /// The key of that certificate
+    #[arg(long, env = "HOLDFAST_CLIENT_KEY", value_name = "FILE", requires = "client_certificate")]
+    client_key: Option<PathBuf>,
+    /// The directory of journal, spool and sockets; networks name another one as ipam.agentDir
+    #[arg(long, env = "HOLDFAST_AGENT_DIR", value_name = "DIR", default_value = Options::DATA_DIR)]
+    agent_dir: PathBuf,
+    /// A directory that is empty after the Node has restarted, and only then
+    #[arg(long, env = "HOLDFAST_RUN_DIR", value_name = "DIR", default_value = "/run/holdfast")]
+    run_dir: PathBuf,
+    /// How long an ADD waits for the group, or for a reservation that is on its way: 5s to 3m
+    #[arg(long, env = "HOLDFAST_ADD_WAIT", value_name = "DURATION", default_value = "30s", value_parser = add_wait)]
+    add_wait: Duration,
+    /// Install the plugins that lie beside this program, and the networks
+    #[arg(long, env = "HOLDFAST_INSTALL")]
+    install: bool,
+    /// Remove the networks, and the plugins after the last attachment; this overrides --install
+    #[arg(long, env = "HOLDFAST_UNINSTALL")]
+    uninstall: bool,
+    /// The directory whose *.conflist files are installed, and followed when they change
+    #[arg(long, env = "HOLDFAST_NETWORKS", value_name = "DIR")]
+    networks: Option<PathBuf>,
+    /// Where the container runtime looks for plugins, for --install and --uninstall
+    #[arg(long, env = "HOLDFAST_CNI_BIN_DIR", value_name = "DIR", default_value = "/opt/cni/bin")]
+    cni_bin_dir: PathBuf,
+    /// Where the container runtime looks for networks, for --install and --uninstall
+    #[arg(long, env = "HOLDFAST_CNI_CONF_DIR", value_name = "DIR", default_value = "/etc/cni/net.d")]
+    cni_conf_dir: PathBuf,
+    /// Serve /metrics, /livez and /readyz here
+    #[arg(long, env = "HOLDFAST_METRICS_LISTEN", value_name = "HOST:PORT")]
+    metrics_listen: Option<String>,
+    /// The form of the log
+    #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_enum, default_value_t)]
+    log_format: Format,
+    /// What is logged: error, warn, info, debug or trace
+    #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
+    log_level: String,
+    #[command(flatten)]
+    gateway: GatewayArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Egress gateway")]
+struct GatewayArgs {
+    /// Carry Egress addresses, and send the traffic of selected Pods to them
+    #[arg(long, env = "HOLDFAST_AGENT_GATEWAY")]
+    egress_gateway: bool,
+    /// Remove the gateway's tables, rules, routes, addresses and tunnel from this Node, and exit
+    #[arg(long)]
+    cleanup: bool,
+    /// The interface of Egress addresses that lie in no interface's subnet
+    #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
+    egress_interface: Option<String>,
+    /// Leave traffic to these networks alone, like that to Pods, Services and Nodes
+    #[arg(long, env = "HOLDFAST_EGRESS_EXCEPT", value_name = "CIDR,...", value_delimiter = ',')]
+    #[arg(requires = "egress_gateway")]
+    egress_except: Vec<IpNet>,
+    /// What happens to the outbound traffic of a Pod that the leader has not named yet
+    #[arg(long, env = "HOLDFAST_UNKNOWN_PODS", value_name = "FATE", default_value = "pass")]
+    #[arg(value_parser = ["pass", "drop"], requires = "egress_gateway")]
+    unknown_pods: String,
+    /// What happens to this Node's addresses while no leader answers; with keep, two Nodes of a split LAN may have one
+    #[arg(long, env = "HOLDFAST_LEASE_WITHOUT_QUORUM", value_name = "FATE", default_value = "drop")]
+    #[arg(value_parser = ["drop", "keep"], requires = "egress_gateway")]
+    lease_without_quorum: String,
+    /// The lease that a stopped agent leaves to its successor, up to 10m; with 0s it gives its addresses up
+    #[arg(long, env = "HOLDFAST_RESTART_LEASE", value_name = "DURATION", default_value = "60s")]
+    #[arg(value_parser = restart_lease, requires = "egress_gateway")]
+    restart_lease: Duration,
+    /// The UDP port of the tunnel, the same on all Nodes
+    #[arg(long, env = "HOLDFAST_TUNNEL_PORT", value_name = "PORT", default_value_t = 8479)]
+    #[arg(value_parser = value_parser!(u16).range(1..), requires = "egress_gateway")]
+    tunnel_port: u16,
+    /// The VXLAN network identifier of the tunnel, the same on all Nodes
+    #[arg(long, env = "HOLDFAST_TUNNEL_VNI", value_name = "VNI", default_value_t = 7600)]
+    #[arg(value_parser = value_parser!(u32).range(1..1 << 24), requires = "egress_gateway")]
+    tunnel_vni: u32,
+    /// The bits of a packet's mark that the agent uses: 3 to 8, side by side
+    #[arg(long, env = "HOLDFAST_MARK_MASK", value_name = "HEX", default_value = "0x7f")]
+    #[arg(value_parser = mark_mask, requires = "egress_gateway")]
+    mark_mask: u32,
+    /// The first of the agent's routing tables, which are at most as many as its marks
+    #[arg(long, env = "HOLDFAST_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 7600)]
+    #[arg(value_parser = value_parser!(u32).range(256..1 << 31), requires = "egress_gateway")]
+    route_table: u32,
+    /// The priority of the agent's routing rules
+    #[arg(long, env = "HOLDFAST_RULE_PRIORITY", value_name = "NUMBER", default_value_t = 76)]
+    #[arg(value_parser = value_parser!(u32).range(1..32_766), requires = "egress_gateway")]
+    rule_priority: u32,
+    /// The priority at which packets are judged before routing; it must be after DNAT, which has -100
+    #[arg(long, env = "HOLDFAST_HOOK_PRIORITY", value_name = "NUMBER", default_value_t = -90, allow_negative_numbers = true)]
+    #[arg(value_parser = value_parser!(i32).range(-99..), requires = "egress_gateway")]
+    hook_priority: i32,
+}
+
+impl GatewayArgs {
+    fn options(self) -> Option<GatewayOptions> {
+        self.egress_gateway.then_some(GatewayOptions {
+            interface: self.egress_interface,
+            except: self.egress_except,
+            drops_unknown_pods: self.unknown_pods == "drop",
+            keeps_without_quorum: self.lease_without_quorum == "keep",
+            restart_lease: self.restart_lease,
+            tunnel_port: self.tunnel_port,
+            tunnel_vni: self.tunnel_vni,
+            mark_mask: self.mark_mask,
+            route_table: self.route_table,
+            rule_priority: self.rule_priority,
+            hook_priority: self.hook_priority,
+        })
+    }
+}
+
+fn restart_lease(text: &str) -> Result<Duration, &'static str> {
+    let allowed = duration::parse(text).map(Duration::from_millis).filter(|it| *it <= holdfast_server::grpc::LEASE_MAX);
+    allowed.ok_or("a duration from 0s to 10m is allowed")
+}
+
+fn mark_mask(text: &str) -> Result<u32, &'static str> {
+    let mask = text.strip_prefix("0x").and_then(|digits| u32::from_str_radix(digits, 16).ok());
+    let is_run = |mask: &u32| mask.leading_zeros() + mask.count_ones() + mask.trailing_zeros() == u32::BITS;
+    let allowed = mask.filter(is_run).filter(|mask| (3..=8).contains(&mask.count_ones()));
+    allowed.ok_or("3 to 8 bits side by side are allowed, such as 0x7f or 0x3c00")
+}
+
+fn add_wait(text: &str) -> Result<Duration, &'static str> {
+    let allowed = duration::parse(text).filter(|millis| (5_000..=180_000).contains(millis));
+    allowed.map(Duration::from_millis).ok_or("a duration from 5s to 3m is allowed")
+}
+
+/// Runs the agent until a signal stops it, or until it cannot go on.
+pub async fn run(args: AgentArgs) -> Result<(), Failure> {
+    logging::start(args.log_format, &args.log_level)?;
+    if args.gateway.cleanup {
+        return Ok(holdfast_node::cleanup(&args.run_dir)?);
+    }
+    let node = args.node_name.expect("it is required without --cleanup");
+    let mut signals = Signals::listen()?;
+    let own = args.client_certificate.zip(args.client_key).map(|(certificate, key)| KeyPairFiles { certificate, key });
+    let read = args.certificate_authority.map(|authorities| Credentials::read(CredentialFiles { authorities, own }));
+    let credentials = read.transpose().map_err(|error| Failure::Usage(error.to_string()))?.map(Arc::new);
+    let connect = Connect::resolving(args.resolve.unwrap_or_default());
+    let access = Access { credentials, connect, ..Access::default() };
+    let installation = Installation {
+        task: match (args.uninstall, args.install) {
+            (true, _) => Task::Uninstall,
+            (false, true) => Task::Install,
+            (false, false) if args.networks.is_some() => {
+                return Err(Failure::Usage("networks: nothing is installed without --install: add that".to_owned()));
+            }
+            (false, false) => Task::Leave,
+        },
+        plugins: std::env::current_exe()?.with_file_name(""),
+        networks: args.networks,
+        bin_dir: args.cni_bin_dir,
+        conf_dir: args.cni_conf_dir,
+    };
+    info!(node, version = env!("CARGO_PKG_VERSION"), "started");
+    let options = Options {
+        node,
+        replicas: Replicas { endpoints: args.endpoints, access, token_file: args.token_file },
+        data_dir: args.agent_dir,
+        run_dir: args.run_dir,
+        add_wait: args.add_wait,
+        installation,
+        gateway: args.gateway.options(),
+        metrics_listen: args.metrics_listen,
+    };
+    let stop = async move {
+        let signal = signals.next().await;
+        info!(signal, "stopping");
+    };
+    holdfast_node::run(options, Box::pin(stop)).await?;
+    info!("stopped");
+    Ok(())
+}

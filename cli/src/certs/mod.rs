@@ -1,0 +1,106 @@
+//! `holdfast certs`: an authority, and the certificates of replicas and people, made and renewed.
+//!
+//! | file | does |
+//! |---|---|
+//! | `authority` | makes certificates, and replaces the authority step by step |
+//! | `issued` | reads what a certificate says |
+//! | `bundle` | is one certificate with its key and those that its owner trusts |
+//! | `store` | keeps bundles in a directory or in Secrets |
+//!
+//! It also makes a cluster token, once.
+
+mod authority;
+pub mod bundle;
+mod issued;
+mod store;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use holdfast_server::kubeconfig::Kubeconfig;
+use time::OffsetDateTime;
+
+use crate::commands;
+use crate::failure::Failure;
+use authority::Authority;
+use bundle::{AUTHORITY, CLUSTER_TOKEN, Files, Wanted};
+use store::Store;
+
+/// See `holdfast certs --help`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Run it again at any time, best once a day: it renews what has less than a third of its life left, and changes nothing
+else. Replicas read their files again by themselves.
+
+Example, for three replicas on three machines:
+  holdfast certs --dir certs --replica a=10.0.0.1 --replica b=10.0.0.2 --replica c=10.0.0.3
+  holdfast serve --cert-file certs/a/tls.crt --key-file certs/a/tls.key --trusted-ca-file certs/a/ca.crt ...")]
+pub struct CertsArgs {
+    /// Keep the certificates in this directory, each in a directory of its own
+    #[arg(long, value_name = "DIR", required_unless_present = "secrets", conflicts_with = "secrets")]
+    dir: Option<PathBuf>,
+    /// Keep them as Secrets in this Namespace of a cluster; their names begin with holdfast-
+    #[arg(long, value_name = "NAMESPACE")]
+    secrets: Option<String>,
+    #[command(flatten)]
+    kubeconfig: Kubeconfig,
+    /// A certificate for replicas, with the names and addresses at which they are reached
+    #[arg(long = "replica", value_name = "NAME=HOST,...", required = true, value_parser = Wanted::replica)]
+    replicas: Vec<Wanted>,
+    /// A certificate for a person or program, and the organization that it names
+    #[arg(long = "user", value_name = "NAME=ORGANIZATION", default_value = "admin=holdfast:admins")]
+    #[arg(value_parser = Wanted::user)]
+    users: Vec<Wanted>,
+    /// The organization that the certificates of replicas name
+    #[arg(long, value_name = "NAME", default_value = "holdfast:replicas")]
+    replica_organization: String,
+    /// Begin to replace the authority. Two more runs complete it, each at least an hour after the one before
+    #[arg(long)]
+    rotate_authority: bool,
+}
+
+/// Makes and renews certificates.
+pub async fn run(args: CertsArgs) -> Result<(), Failure> {
+    let now = OffsetDateTime::now_utc();
+    let store = match (args.dir, args.secrets) {
+        (Some(dir), _) => Store::Directory(dir),
+        (None, namespace) => Store::secrets(&args.kubeconfig, namespace.unwrap_or_default()).await?,
+    };
+    let mut former = store.read(AUTHORITY).await?;
+    let mut authority = Authority::of(former.files.take())?;
+    let replicas = args.replicas.into_iter().map(|wanted| wanted.of(&args.replica_organization));
+    let mut all = Vec::new();
+    for wanted in replicas.chain(args.users) {
+        let existing = store.read(&wanted.name).await?;
+        all.push((wanted, existing));
+    }
+    let files: Vec<&Files> = all.iter().filter_map(|(_, existing)| existing.files.as_ref()).collect();
+    let mut said = authority.advance(now, args.rotate_authority, &files)?;
+    // What replicas trust is written before the first certificate that needs it.
+    store.write(AUTHORITY, authority.files(), &former).await?;
+    store.publish(&authority.trusted()).await?;
+    // Replicas may start as soon as they have a certificate, so the token comes before that.
+    said.extend(make_cluster_token(&store).await?);
+    for (wanted, existing) in all {
+        if let Some((bundle, why)) = authority.renewed(&wanted, existing.files.as_ref(), now)? {
+            store.write(&wanted.name, bundle, &existing).await?;
+            said.push(format!("{}: {why}", wanted.name));
+        }
+    }
+    if said.is_empty() {
+        said.push("nothing is due".to_owned());
+    }
+    commands::say(said.join("\n"))
+}
+
+/// Makes the cluster token, and says so. Replicas compare it for as long as the group lives, so it is never replaced.
+async fn make_cluster_token(store: &Store) -> Result<Option<String>, Failure> {
+    let (name, file) = CLUSTER_TOKEN;
+    let former = store.read(name).await?;
+    if former.files.is_some() {
+        return Ok(None);
+    }
+    let token = format!("{:032x}", rand::random::<u128>());
+    store.write(name, Files::from([(file.to_owned(), token)]), &former).await?;
+    Ok(Some(format!("{name}: made")))
+}

@@ -1,0 +1,147 @@
+//! Where certificates are kept.
+
+use std::collections::BTreeMap;
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use holdfast_server::kubeconfig::Kubeconfig;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::api::{Patch, PatchParams};
+use kube::{Api, Client};
+use serde_json::json;
+
+use super::bundle::{AUTHORITIES, CERTIFICATE, Files, PUBLIC, SECRETS};
+use crate::failure::Failure;
+
+/// No object has this version, so whoever writes with it creates the Secret or fails.
+const NO_VERSION: &str = "1";
+/// Who writes the Secrets, for server-side apply.
+const MANAGER: &str = "holdfast-certs";
+
+/// Where certificates are kept.
+pub enum Store {
+    /// Each in a directory of its own in this one.
+    Directory(PathBuf),
+    /// Each in a Secret of a Namespace.
+    Secrets {
+        /// The API server.
+        client: Client,
+        /// The Namespace.
+        namespace: String,
+    },
+}
+
+/// What a store had of a name when it was read.
+pub struct Kept {
+    /// `None` if there was nothing.
+    pub files: Option<Files>,
+    /// The Secret's version. It is empty for a directory.
+    version: String,
+}
+
+impl Store {
+    /// The Secrets of a Namespace.
+    pub async fn secrets(kubeconfig: &Kubeconfig, namespace: String) -> Result<Store, Failure> {
+        Ok(Store::Secrets { client: kubeconfig.client().await?, namespace })
+    }
+
+    /// The files of this name.
+    pub async fn read(&self, name: &str) -> Result<Kept, Failure> {
+        match self {
+            Store::Directory(root) => Ok(Kept { files: read_directory(&root.join(name))?, version: String::new() }),
+            Store::Secrets { client, namespace } => {
+                let name = format!("{SECRETS}{name}");
+                let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
+                let secret = secrets.get_opt(&name).await.map_err(|error| failed("Secret", &name, &error))?;
+                let Some(secret) = secret else { return Ok(Kept { files: None, version: NO_VERSION.to_owned() }) };
+                let text = |(key, ByteString(value)): (String, ByteString)| {
+                    let value = String::from_utf8(value);
+                    value.map(|value| (key, value)).map_err(|_| Failure::Usage(format!("Secret {name} has no text")))
+                };
+                let files: Result<Files, Failure> = secret.data.unwrap_or_default().into_iter().map(text).collect();
+                Ok(Kept { files: Some(files?), version: secret.metadata.resource_version.unwrap_or_default() })
+            }
+        }
+    }
+
+    /// Replaces the files of this name. Fails if a Secret has changed since it was read, because another process renews
+    /// certificates, too.
+    pub async fn write(&self, name: &str, files: Files, former: &Kept) -> Result<(), Failure> {
+        match self {
+            Store::Directory(root) => Ok(write_directory(&root.join(name), &files)?),
+            Store::Secrets { client, namespace } => {
+                let name = format!("{SECRETS}{name}");
+                let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
+                let of_type = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
+                let data: BTreeMap<String, ByteString> =
+                    files.into_iter().map(|(key, value)| (key, ByteString(value.into_bytes()))).collect();
+                // With server-side apply, the API server knows the name of what is created. So the right to create can
+                // be given for certain names only.
+                let patch = Patch::Apply(json!({
+                    "apiVersion": "v1", "kind": "Secret", "type": of_type,
+                    "metadata": {"name": name, "resourceVersion": former.version}, "data": data,
+                }));
+                let written = secrets.patch(&name, &PatchParams::apply(MANAGER).force(), &patch).await;
+                written.map(drop).map_err(|error| failed("Secret", &name, &error))
+            }
+        }
+    }
+
+    /// Shows everybody in a Namespace which authorities to trust. In a directory everybody reads that beside the others.
+    pub async fn publish(&self, authorities: &str) -> Result<(), Failure> {
+        let Store::Secrets { client, namespace } = self else { return Ok(()) };
+        let maps = Api::<ConfigMap>::namespaced(client.clone(), namespace);
+        let patch = Patch::Apply(json!({
+            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": PUBLIC}, "data": {AUTHORITIES: authorities},
+        }));
+        let written = maps.patch(PUBLIC, &PatchParams::apply(MANAGER).force(), &patch).await;
+        written.map(drop).map_err(|error| failed("ConfigMap", PUBLIC, &error))
+    }
+}
+
+/// What the API server says of an object, or why it could not be asked.
+fn failed(kind: &str, name: &str, error: &kube::Error) -> Failure {
+    match error {
+        kube::Error::Api(status) => Failure::Usage(format!("{kind} {name}: {}", status.message)),
+        error => Failure::Usage(format!("{kind} {name}: {error}")),
+    }
+}
+
+fn read_directory(directory: &Path) -> Result<Option<Files>, Failure> {
+    let entries = match std::fs::read_dir(directory) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(Failure::Usage(format!("{}: {error}", directory.display()))),
+    };
+    let mut files = Files::new();
+    for entry in entries {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let text = std::fs::read_to_string(&path);
+        files.insert(name, text.map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?);
+    }
+    Ok(Some(files))
+}
+
+/// Writes each file whole or not at all. Only the owner can read what is not a certificate.
+fn write_directory(directory: &Path, files: &Files) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    for (name, text) in files {
+        let mut file = tempfile::Builder::new().prefix(".new-").tempfile_in(directory)?;
+        file.write_all(text.as_bytes())?;
+        let mode = if Path::new(name).extension().is_some_and(|of| of == "crt") { 0o644 } else { 0o600 };
+        file.as_file().set_permissions(std::fs::Permissions::from_mode(mode))?;
+        file.as_file().sync_all()?;
+        file.persist(directory.join(name))?;
+    }
+    // A file that is no longer wanted, such as the key of an authority that has replaced another.
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.file_name().is_some_and(|name| !files.contains_key(&*name.to_string_lossy())) {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,271 @@
+//! The verbs for the group of replicas: `status`, `member`, `leader`, `check`.
+
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+use clap::{Args, Subcommand};
+use holdfast_api::{Client, ClientError, v1};
+use holdfast_server::wire::words::counted;
+use tonic::Code;
+
+use super::arguments::ClientArguments;
+use super::kubernetes;
+use super::output::{self, Json};
+use super::overview;
+use super::responses::Answers;
+use super::table::Table;
+use crate::failure::Failure;
+
+/// The pause before asking for the leader again, while there is none.
+const BETWEEN_QUESTIONS: Duration = Duration::from_millis(50);
+
+/// See `holdfast member --help`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum MemberVerb {
+    /// List the members
+    List,
+    /// Add an empty replica, which gets the log and does not vote yet
+    #[command(after_help = "\
+Start the replica first, with an empty directory. Promote it when it has caught up.
+
+Example:
+  holdfast member add d --address 10.0.0.4:7601
+  holdfast member promote d")]
+    Add(AddressArgs),
+    /// Give an added replica a vote
+    Promote(NameArgs),
+    /// Remove a member. A leader hands the lead over first
+    Remove(NameArgs),
+    /// Change the address of a member, which listens there already
+    Update(AddressArgs),
+    /// Put an empty replica in the place of a member whose data is lost
+    Replace(ReplaceArgs),
+}
+
+/// The member that a verb is about.
+#[derive(Args, Clone, Debug)]
+pub struct NameArgs {
+    /// The member, by name
+    name: String,
+}
+
+/// A member and where it is.
+#[derive(Args, Clone, Debug)]
+pub struct AddressArgs {
+    /// The member, by name
+    name: String,
+    /// Where it listens
+    #[arg(long, value_name = "HOST:PORT")]
+    address: String,
+}
+
+/// See `holdfast member replace --help`.
+#[derive(Args, Clone, Debug)]
+pub struct ReplaceArgs {
+    /// The member, by name
+    name: String,
+    /// Where the empty replica listens [default: where the lost one did]
+    #[arg(long, value_name = "HOST:PORT", default_value = "", hide_default_value = true)]
+    address: String,
+}
+
+/// See `holdfast leader --help`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum LeaderVerb {
+    /// Show who leads
+    Show,
+    /// Hand the lead over
+    Transfer {
+        /// To this member [default: the one whose log is the most complete]
+        #[arg(long, default_value = "", hide_default_value = true)]
+        to: String,
+    },
+}
+
+const STATUS: [&str; 11] =
+    ["REPLICA", "ENDPOINT", "ROLE", "TERM", "APPLIED", "LAG", "SNAPSHOT", "REVISION", "DIGEST", "FREE DISK", "RULES"];
+
+/// See `holdfast status --help`.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct StatusArgs {
+    /// List all objects with problems that the bridge has kept, and not only three of each sort
+    #[arg(long)]
+    all: bool,
+}
+
+/// Runs `status`.
+pub async fn status(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Failure> {
+    let answers = Answers::of(arguments, async |client| client.status(v1::StatusRequest {}).await).await?;
+    if arguments.for_people() {
+        let group = answers.answered.iter().map(|(_, it)| &it.cluster_id).find(|id| !id.is_empty());
+        output::say(format_args!("cluster {}", group.map_or("not formed yet", String::as_str)))?;
+    }
+    let committed = answers.answered.iter().map(|(_, it)| it.committed_index).max().unwrap_or_default();
+    answers.print(arguments, &STATUS, |endpoint, it| {
+        let rules = it.rules.clone().unwrap_or_default();
+        vec![
+            it.name.clone(),
+            endpoint.to_owned(),
+            it.role.clone(),
+            it.term.to_string(),
+            it.applied_index.to_string(),
+            committed.saturating_sub(it.applied_index).to_string(),
+            it.snapshot_index.map(|index| index.to_string()).unwrap_or_default(),
+            it.revision.to_string(),
+            it.digest.chars().take(16).collect(),
+            ByteSize(it.free_disk_bytes).to_string(),
+            format!("{}/{}", rules.in_force, rules.known),
+        ]
+    })?;
+    let expiry = answers.answered.iter().filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
+    if let Some((at, name)) = expiry.min().filter(|_| arguments.for_people()) {
+        output::say(format_args!("the first certificate of a replica expires at {at}: that of {name}"))?;
+    }
+    let newest = answers.answered.iter().map(|(_, it)| it).max_by_key(|it| it.applied_index);
+    if let Some(it) = newest.filter(|_| arguments.for_people()) {
+        output::say(overview::lines(it).join("\n"))?;
+    }
+    if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.for_people()) {
+        let addresses = counted(it.lost_pod_addresses, "address is", "addresses are");
+        output::say(format_args!("{addresses} kept for Pods that are gone and may still run"))?;
+    }
+    for (_, it) in answers.answered.iter().filter(|_| arguments.for_people()) {
+        for held_back in it.rules.iter().flat_map(|rules| &rules.held_back) {
+            output::say(format_args!("newer rules are not in force: {held_back}"))?;
+        }
+        if let Some(bridge) = &it.kubernetes {
+            kubernetes::print(&if args.all { bridge.clone() } else { kubernetes::shortened(bridge) }, &it.name)?;
+        }
+        for warning in &it.warnings {
+            output::say(format_args!("warning from {}: {warning}", it.name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs `member`.
+pub async fn member(arguments: &ClientArguments, verb: MemberVerb) -> Result<(), Failure> {
+    let client = arguments.client().await?;
+    let members = match verb {
+        MemberVerb::List => client.member_list(v1::MemberListRequest {}).await?,
+        MemberVerb::Add(AddressArgs { name, address }) => {
+            client.member_add(v1::MemberAddRequest { name, address }).await?
+        }
+        MemberVerb::Promote(NameArgs { name }) => client.member_promote(v1::MemberPromoteRequest { name }).await?,
+        MemberVerb::Remove(NameArgs { name }) => client.member_remove(v1::MemberRemoveRequest { name }).await?,
+        MemberVerb::Update(AddressArgs { name, address }) => {
+            client.member_update(v1::MemberUpdateRequest { name, address }).await?
+        }
+        MemberVerb::Replace(ReplaceArgs { name, address }) => {
+            client.member_replace(v1::MemberReplaceRequest { name, address }).await?
+        }
+    };
+    if !arguments.for_people() {
+        return output::value(arguments.output, &Json::of(&members));
+    }
+    members.warnings.iter().for_each(|warning| output::remark(format_args!("warning: {warning}")));
+    let mut table = Table::new(&["MEMBER", "ADDRESS", "ID", "VOTER", "LEADER", "MATCHED"]);
+    for member in members.items {
+        let yes = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
+        let matched = member.matched_index.map(|index| index.to_string()).unwrap_or_default();
+        table.push(vec![member.name, member.address, member.id, yes(member.voter), yes(member.leader), matched]);
+    }
+    output::say(table)
+}
+
+/// Runs `leader`.
+pub async fn leader(arguments: &ClientArguments, verb: LeaderVerb) -> Result<(), Failure> {
+    let client = arguments.client().await?;
+    let answer = match verb {
+        LeaderVerb::Show => v1::LeaderTransferResponse { leader: elected(arguments, &client).await? },
+        LeaderVerb::Transfer { to } => client.leader_transfer(v1::LeaderTransferRequest { to }).await?,
+    };
+    if arguments.for_people() {
+        output::say(answer.leader)
+    } else {
+        output::value(arguments.output, &Json::of(&answer))
+    }
+}
+
+/// Waits until a leader is known.
+async fn elected(arguments: &ClientArguments, client: &Client) -> Result<String, Failure> {
+    let deadline = Instant::now() + arguments.timeout;
+    loop {
+        let members = client.member_list(v1::MemberListRequest {}).await?.items;
+        if let Some(leader) = members.into_iter().find(|member| member.leader) {
+            return Ok(leader.name);
+        }
+        if Instant::now() >= deadline {
+            let waited = arguments.timeout.as_secs_f64();
+            return Err(Failure::Refused(format!("no leader is known after {waited} s")));
+        }
+        tokio::time::sleep(BETWEEN_QUESTIONS).await;
+    }
+}
+
+/// The findings of a replica. Digests that differ, from its own rows or from another replica at the same index, are
+/// findings, too.
+fn wrong<'a>(it: &v1::CheckResponse, all: impl IntoIterator<Item = &'a v1::CheckResponse>) -> Vec<String> {
+    let mut wrong = it.findings.clone();
+    if it.digest != it.recomputed_digest {
+        wrong.push(format!("its digest is {}, its rows give {}", it.digest, it.recomputed_digest));
+    }
+    let other = all.into_iter().find(|other| other.index == it.index && other.digest != it.digest);
+    wrong.extend(other.map(|other| format!("its digest differs from that of {} at index {}", other.name, it.index)));
+    wrong.iter().map(|wrong| format!("{}: {wrong}", it.name)).collect()
+}
+
+/// Runs `check`.
+pub async fn check(arguments: &ClientArguments) -> Result<(), Failure> {
+    let mut answers = Answers::of(arguments, async |client| client.check(v1::CheckRequest {}).await).await?;
+    let compared = arguments.client().await?.compare(v1::CompareRequest {}).await;
+    answers.group = compared.as_ref().ok().map(Json::of);
+    let all = || answers.answered.iter().map(|(_, it)| it);
+    answers.print(arguments, &["REPLICA", "ENDPOINT", "INDEX", "REVISION", "DIGEST", "FINDINGS"], |endpoint, it| {
+        let (index, revision, findings) = (it.index, it.revision, wrong(it, all()).len());
+        let numbers = [index.to_string(), revision.to_string(), it.digest.clone(), findings.to_string()];
+        [vec![it.name.clone(), endpoint.to_owned()], numbers.to_vec()].concat()
+    })?;
+    let mut wrong: Vec<String> = all().flat_map(|it| wrong(it, all())).collect();
+    match compared {
+        Ok(v1::CompareResponse { index, alike, differing, unknown, learners }) => {
+            if arguments.for_people() {
+                output::say(format_args!("these have the same rows at entry {index}: {}", alike.join(", ")))?;
+            }
+            for (name, why) in unknown {
+                let line = format!("{name} was not compared: {why}");
+                if !learners.contains(&name) {
+                    wrong.push(line);
+                } else if arguments.for_people() {
+                    output::remark(line);
+                }
+            }
+            wrong.extend(differing.iter().map(|(name, how)| format!("{name}: {how}")));
+        }
+        Err(error @ ClientError::Other { code: Code::PermissionDenied, .. }) => {
+            output::remark(format_args!("each endpoint checked itself, but the rows were not compared: {error}"));
+        }
+        Err(error) => wrong.push(format!("the members were not compared: {error}")),
+    }
+    if wrong.is_empty() { Ok(()) } else { Err(Failure::Refused(wrong.join("\n"))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digests_are_compared_at_equal_indexes_only() {
+        let check = |name: &str, index, digest: &str| v1::CheckResponse {
+            name: name.to_owned(),
+            revision: 1,
+            index,
+            digest: digest.to_owned(),
+            recomputed_digest: digest.to_owned(),
+            findings: Vec::new(),
+        };
+        let all = [check("a", 5, "x"), check("b", 6, "y"), check("c", 5, "z")];
+        assert_eq!(wrong(&all[0], &all), ["a: its digest differs from that of c at index 5"]);
+        assert!(wrong(&all[1], &all).is_empty());
+    }
+}

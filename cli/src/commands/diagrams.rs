@@ -1,0 +1,107 @@
+//! Pictures for the terminal: the map of a pool, and the load of the Nodes.
+
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use holdfast_server::wire::words::counted;
+use holdfast_statemachine::{Range, address};
+
+use super::table::Table;
+
+/// The cells in a line of a map.
+const LINE: u128 = 64;
+/// About the most cells of a map. Each range begins a line of its own.
+const CELLS: u128 = 16 * LINE;
+/// The cells in the bar of the Node that carries most.
+const BAR: u32 = 40;
+
+/// Where in a pool addresses are held. `held` is in ascending order.
+pub fn pool_map(pool: &v1::Pool, held: &[IpAddr]) -> String {
+    let ranges: Vec<Range> = pool.ranges.iter().filter_map(|text| range(text)).collect();
+    let total = ranges.iter().fold(0_u128, |sum, range| sum.saturating_add(range.len()));
+    let scale = total.div_ceil(CELLS).next_power_of_two();
+    let legend = match scale {
+        1 => "█ held  · not held".to_owned(),
+        _ => format!("of {scale} addresses are held:  █ all  ▓ half or more  ░ some  · none"),
+    };
+    let mut table = Table::new(&["FROM", &legend]);
+    for line in ranges.into_iter().flat_map(|range| pieces(range, scale * LINE)) {
+        table.push(vec![line.first().to_string(), pieces(line, scale).map(|piece| cell(piece, held)).collect()]);
+    }
+    let v1::Pool { kind, name, used, kept, cooling, .. } = pool;
+    format!(
+        "{kind} {name}: {}, {used} used, {kept} kept, {cooling} cooling\n{table}",
+        counted(total, "address", "addresses")
+    )
+}
+
+/// Reads what [`Range::brief`] writes.
+fn range(text: &str) -> Option<Range> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let head = if last.contains(['.', ':']) { "" } else { &first[..=first.rfind(['.', ':'])?] };
+    Range::new(first.parse().ok()?, format!("{head}{last}").parse().ok()?)
+}
+
+/// A range in pieces of so many addresses. The last may have fewer.
+fn pieces(range: Range, size: u128) -> impl Iterator<Item = Range> {
+    (0..range.len().div_ceil(size)).filter_map(move |number| {
+        let first = address::offset(range.first(), number * size)?;
+        Range::new(first, address::offset(first, size - 1).map_or(range.last(), |last| last.min(range.last())))
+    })
+}
+
+fn cell(piece: Range, held: &[IpAddr]) -> char {
+    let count = held.partition_point(|it| *it <= piece.last()) - held.partition_point(|it| *it < piece.first());
+    match count as u128 {
+        0 => '·',
+        count if count == piece.len() => '█',
+        count if count * 2 >= piece.len() => '▓',
+        _ => '░',
+    }
+}
+
+/// A bar for each Node: the Egress addresses that it carries, and its room as far as the bar goes.
+pub fn node_load(nodes: &[v1::Node]) -> Table {
+    let most = nodes.iter().map(|node| node.carried).fold(BAR, u32::max);
+    let cells = |addresses: u32| (addresses.min(most) * BAR).div_ceil(most) as usize;
+    let mut table = Table::new(&["NODE", "STATE", "EGRESS-IPS", "█ carried  · room"]);
+    for v1::Node { name, state, carried, capacity, .. } in nodes {
+        let bar = "█".repeat(cells(*carried)) + &"·".repeat(cells(*capacity).saturating_sub(cells(*carried)));
+        table.push(vec![name.clone(), state.clone(), format!("{carried}/{capacity}"), bar]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(ranges: &[&str], held: &[&str]) -> Vec<String> {
+        let pool = v1::Pool { ranges: ranges.iter().map(ToString::to_string).collect(), ..v1::Pool::default() };
+        let held: Vec<IpAddr> = held.iter().map(|it| it.parse().expect("an address")).collect();
+        pool_map(&pool, &held).lines().skip(2).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_small_pool_has_a_cell_for_each_address() {
+        let lines = map(&["10.0.0.2-5", "10.0.1.7"], &["10.0.0.3", "10.0.0.5", "10.0.0.6"]);
+        assert_eq!(lines, ["10.0.0.2   ·█·█", "10.0.1.7   ·"]);
+    }
+
+    #[test]
+    fn a_pool_of_any_size_fits_a_screen() {
+        let held = ["10.0.0.0", "10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.7", "10.0.0.8"];
+        let lines = map(&["10.0.0.0-10.0.15.255"], &held);
+        assert!(lines.len() == 16 && lines[0].contains(" █▓░·"), "{lines:#?}");
+        let lines = map(&["fd00::2-fd00::ffff:ffff:ffff:ffff"], &["fd00::2"]);
+        assert!(lines.len() == 16 && lines[0].contains(" ░·"), "{lines:#?}");
+    }
+
+    #[test]
+    fn bars_have_the_scale_of_the_node_that_carries_most() {
+        let node = |carried, capacity| v1::Node { carried, capacity, ..v1::Node::default() };
+        let text = node_load(&[node(80, 255), node(1, 6)]).to_string();
+        let bars: Vec<_> = text.lines().skip(1).filter_map(|line| line.rsplit(' ').next()).collect();
+        assert_eq!(bars, ["█".repeat(40).as_str(), "█··"]);
+    }
+}

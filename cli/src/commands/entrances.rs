@@ -1,0 +1,135 @@
+//! Every place that reads addresses (the command line, gRPC, manifests) accepts the same texts.
+
+use clap::Parser;
+use holdfast_api::v1;
+use holdfast_bridge::{manifests, translate};
+use holdfast_server::wire::{self, Subject, Wire};
+use holdfast_statemachine::{Action, Source};
+
+use super::Verb;
+use super::names::reference;
+
+#[derive(Parser)]
+struct Line {
+    #[command(subcommand)]
+    _verb: Verb,
+}
+
+/// Reads a text where an address is expected; fails with the reason if it is none.
+type Entrance = Box<dyn Fn(&str) -> Result<(), String>>;
+
+fn line(words: &'static [&'static str]) -> (String, Entrance) {
+    let entrance = move |text: &str| {
+        let words = words.iter().map(|word| if *word == "ADDRESS" { text } else { word });
+        Line::try_parse_from(std::iter::once("holdfast").chain(words)).map(drop).map_err(|error| error.to_string())
+    };
+    (words.join(" "), Box::new(entrance))
+}
+
+fn message(name: &str, command: fn(String) -> v1::command::Action) -> (String, Entrance) {
+    let entrance = move |text: &str| {
+        let message = v1::Command { action: Some(command(text.to_owned())) };
+        Action::from_message(message).map(drop).map_err(|invalid| invalid.to_string())
+    };
+    (name.to_owned(), Box::new(entrance))
+}
+
+fn manifest(name: &str, text: &'static str) -> (String, Entrance) {
+    let entrance = move |address: &str| {
+        let address = serde_json::Value::from(address).to_string();
+        let read = manifests::read_text("x.yaml", &text.replace("ADDRESS", &address)).map_err(joined)?;
+        translate::plan(read.objects(), &Source::Api, None).map(drop).map_err(joined)
+    };
+    (name.to_owned(), Box::new(entrance))
+}
+
+fn joined(problems: impl IntoIterator<Item: ToString>) -> String {
+    problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join("; ")
+}
+
+fn entrances() -> Vec<(String, Entrance)> {
+    use v1::command::Action as Kind;
+    vec![
+        line(&["grant", "vm", "--pool", "p", "--address", "ADDRESS"]),
+        line(&["grant", "get", "ADDRESS"]),
+        line(&["history", "ADDRESS"]),
+        line(&["watch", "--address", "ADDRESS"]),
+        line(&["pin", "e", "n", "--address", "ADDRESS"]),
+        line(&["unpin", "e", "--address", "ADDRESS"]),
+        ("wire::address".to_owned(), Box::new(|text| wire::address("f", text).map(drop).map_err(|it| it.to_string()))),
+        (
+            "Reference".to_owned(),
+            Box::new(|text| Subject::of(reference("Address", text)).map(drop).map_err(|it| it.to_string())),
+        ),
+        message("Grant", |address| {
+            let owner = Some(v1::Owner { name: "vm".into(), ..v1::Owner::default() });
+            Kind::Grant(v1::Grant { owner, kind: "IPPool".into(), pools: vec!["p".into()], addresses: vec![address] })
+        }),
+        message("Pin", |address| Kind::Pin(v1::Pin { egress: "e".into(), address: Some(address), node: "n".into() })),
+        message("PutEgress", |address| {
+            let item = v1::EgressItem { pool: Some("p".into()), address: Some(address) };
+            Kind::PutEgress(v1::PutEgress { name: "e".into(), items: vec![item], ..v1::PutEgress::default() })
+        }),
+        message("Reserve", |address| {
+            let spec = v1::ReserveSpec {
+                fixed: vec![address],
+                contiguity: "preferred".into(),
+                when_scaled: "release".into(),
+                when_deleted: "release".into(),
+                ..v1::ReserveSpec::default()
+            };
+            let id = v1::Reference { namespace: "db".into(), name: "pg".into(), ..v1::Reference::default() };
+            Kind::Reserve(v1::Reserve { id: Some(id), uid: "u".into(), spec: Some(spec) })
+        }),
+        manifest(
+            "subnetInfo.gateway",
+            "{apiVersion: crd.antrea.io/v1beta1, kind: IPPool, metadata: {name: p}, spec: {ipRanges: [{cidr: \
+             10.0.0.0/25}], subnetInfo: {gateway: ADDRESS, prefixLength: 24}}}",
+        ),
+        manifest(
+            "ipRanges[0].start",
+            "{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: p}, spec: {ipRanges: \
+             [{start: ADDRESS, end: 10.0.0.9}], nodeSelector: {}}}",
+        ),
+        manifest(
+            "ipRanges[0].end",
+            "{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: p}, spec: {ipRanges: \
+             [{start: 10.0.0.2, end: ADDRESS}], nodeSelector: {}}}",
+        ),
+        manifest(
+            "egressIP",
+            "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, \
+             externalIPPool: p, egressIP: ADDRESS}}",
+        ),
+        manifest(
+            "egressIPs[0]",
+            "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, \
+             externalIPPools: [p], egressIPs: [ADDRESS]}}",
+        ),
+        manifest(
+            "pod-ips",
+            "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: s}, spec: {replicas: 1, template: {metadata: \
+             {annotations: {ipam.antrea.io/ippools: p, ipam.antrea.io/pod-ips: ADDRESS}}}}}",
+        ),
+    ]
+}
+
+#[test]
+fn an_address_is_read_alike_at_every_entrance() {
+    for (name, entrance) in entrances() {
+        assert_eq!(entrance("10.0.0.5"), Ok(()), "{name}");
+        for (text, why) in [
+            ("::ffff:10.0.0.5", "write 10.0.0.5"),
+            ("::ffff:a00:5", "write 10.0.0.5"),
+            ("10.0.0.5/24", "write 10.0.0.5"),
+            ("fe80::5%eth0", "write fe80::5"),
+            ("10.0.0.256", "address"),
+            ("10.0.0.05", "address"),
+            ("10.0.0.5 10.0.0.6", "address"),
+            ("web", "address"),
+        ] {
+            let refused = entrance(text).expect_err(&format!("{name}: {text:?} is taken"));
+            assert!(refused.contains(text) && refused.contains(why), "{name}: {text:?}: {refused}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The part of `status` about the bridge to the Kubernetes API.
+
+use std::collections::BTreeMap;
+
+use bytesize::ByteSize;
+use holdfast_api::v1;
+use holdfast_server::wire::words::{counted, phases};
+
+use super::output::say;
+use crate::failure::Failure;
+
+/// How many objects of each list fit on one screen with all else.
+const SHORT: usize = 3;
+
+/// The same state with only the first objects of each list.
+pub fn shortened(whole: &v1::KubernetesStatus) -> v1::KubernetesStatus {
+    let mut short = whole.clone();
+    short.failures.truncate(SHORT);
+    short.refused.truncate(SHORT);
+    short.conflicts.truncate(SHORT);
+    short.passed_over.truncate(SHORT);
+    short.contested.truncate(SHORT);
+    short
+}
+
+/// Prints the state of this replica's bridge, if it works or has adopted objects.
+pub fn print(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failure> {
+    if it.phase == "following" {
+        if it.passed_over_total > 0 {
+            say(format_args!("kubernetes (mode {}) at {replica}, which adopted:", it.mode))?;
+        }
+        return print_passed_over(it);
+    }
+    match &it.unfit {
+        Some(unfit) => {
+            let since = format_args!("kubernetes (mode {}) at {replica}: {} since {}", it.mode, it.phase, unfit.at);
+            say(format_args!("{since}; nothing is followed or written until this is put right: {}", unfit.why))?;
+        }
+        None => print_work(it, replica)?,
+    }
+    if let Some(error) = &it.last_error {
+        say(format_args!("  last error, at {}: {}", error.at, error.why))?;
+    }
+    for failure in &it.failures {
+        say(format_args!("  not written: {}: {}, at {}", failure.object, failure.why, failure.at))?;
+    }
+    more(it.failures_total, it.failures.len(), "not written")?;
+    if let Some(down) = down(&it.watches) {
+        say(format_args!("  not followed: {down}"))?;
+    }
+    if let Some(why) = &it.reservations_not_shown {
+        say(format_args!("  no Reservations for kubectl: {why}"))?;
+    }
+    for refused in &it.refused {
+        say(format_args!("  refused: {}: {}", refused.object, refused.why))?;
+    }
+    more(it.refused_total, it.refused.len(), "refused")?;
+    for conflict in &it.conflicts {
+        say(format_args!("  conflict in the adoption: {conflict}"))?;
+    }
+    more(it.conflicts_total, it.conflicts.len(), "conflicts")?;
+    print_passed_over(it)?;
+    it.contested.iter().try_for_each(|it| say(format_args!("  contested: {}: {}", it.object, it.why)))?;
+    more(it.contested_total, it.contested.len(), "contested")
+}
+
+/// What the bridge does, and has done in this term.
+fn print_work(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failure> {
+    let lag = match it.behind_ms {
+        Some(behind) => format!("{} to write, behind for {behind} ms", counted(it.unwritten, "object", "objects")),
+        None => "all written".to_owned(),
+    };
+    let held_back = it.held_back_ms.map(|span| format!(", {} held back for {span} ms", it.held_back));
+    let lag = lag + &held_back.unwrap_or_default();
+    let written = [
+        format!(
+            "{} ({}) and {} of spec",
+            counted(it.status_writes, "write of status", "writes of status"),
+            ByteSize(it.status_bytes),
+            it.spec_writes
+        ),
+        counted(it.repairs, "repair", "repairs"),
+        format!("{} ({} dropped)", counted(it.events, "Event", "Events"), it.events_dropped),
+    ];
+    let phases = phases(&it.phase, &it.lanes);
+    say(format_args!("kubernetes (mode {}) at {replica}: {phases}, {lag}; {}", it.mode, written.join(", ")))
+}
+
+fn print_passed_over(it: &v1::KubernetesStatus) -> Result<(), Failure> {
+    for passed_over in &it.passed_over {
+        say(format_args!("  passed over in the adoption: {}: {}", passed_over.object, passed_over.why))?;
+    }
+    more(it.passed_over_total, it.passed_over.len(), "passed over")
+}
+
+fn more(total: u64, listed: usize, what: &str) -> Result<(), Failure> {
+    match total.saturating_sub(listed as u64) {
+        0 => Ok(()),
+        left => say(format_args!("  and {left} more {what}: see --all, the Events or the log")),
+    }
+}
+
+/// The kinds whose watches are down, by error: `Namespace since T, Pod since T: no route; Egress since T: denied`.
+fn down(watches: &[v1::WatchStatus]) -> Option<String> {
+    let mut by_error = BTreeMap::<&str, Vec<String>>::new();
+    for watch in watches.iter().filter(|watch| !watch.up) {
+        let error = watch.error.as_deref().unwrap_or_default();
+        by_error.entry(error).or_default().push(format!("{} since {}", watch.kind, watch.since));
+    }
+    let down: Vec<_> = by_error.iter().map(|(error, kinds)| format!("{}: {error}", kinds.join(", "))).collect();
+    (!down.is_empty()).then(|| down.join("; "))
+}

@@ -1,0 +1,218 @@
+//! `holdfast node`.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use clap::Subcommand;
+use holdfast_api::v1::command::Action;
+use holdfast_api::{Client, v1};
+use holdfast_server::wire::words::short_id;
+use serde_json::json;
+
+use super::arguments::{ClientArguments, Reading};
+use super::gateway::{self, Describable, UNKNOWN};
+use super::list_view::{self, Fetched, ListOptions, ListView};
+use super::output::{Json, ToJson};
+use super::proposal::operate;
+use super::table::Table;
+use super::{diagrams, output};
+use crate::failure::Failure;
+
+/// See `holdfast node --help`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum NodeVerb {
+    /// List Nodes, with how many Egress addresses each carries and may carry, and whether it has an agent
+    List {
+        #[command(flatten)]
+        options: ListOptions,
+    },
+    /// Show one Node and what it carries
+    Get {
+        /// Its name
+        name: String,
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// Draw how many Egress addresses each Node carries
+    Load {
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// List the interfaces of Pods on a Node that have addresses
+    Attachments {
+        /// Its name
+        name: String,
+        #[command(flatten)]
+        options: ListOptions,
+    },
+    /// Say that nothing runs on a Node any more, because it is switched off or cut off
+    #[command(after_help = "\
+All attachments of the Node end, so Pods on other Nodes that wait for their addresses can start.
+Addresses that were kept because Pods of this Node may still run are then free. Make sure first that
+they cannot: a Pod that runs on would share its address with its next holder. The fence ends when the
+Node is Ready again. Egress addresses are moved by holdfast drain.")]
+    Fence {
+        /// Its name
+        name: String,
+    },
+}
+
+impl ListView for v1::Node {
+    const HEADERS: &'static [&'static str] = &["NODE", "STATE", "EGRESS-IPS", "CAPACITY", "AGENT", "SOURCE"];
+
+    fn id(&self) -> String {
+        self.name.clone()
+    }
+
+    fn lines(&self) -> Vec<Vec<String>> {
+        let (carried, capacity) = (self.carried.to_string(), self.capacity.to_string());
+        let agent = if self.agent { "yes" } else { "no" }.to_owned();
+        vec![vec![self.name.clone(), self.state.clone(), carried, capacity, agent, self.source.clone()]]
+    }
+
+    fn details(&self) -> Option<Table> {
+        let mut table = Table::new(&["IP", "EGRESS", "PINNED", "EPOCH"]);
+        for it in &self.addresses {
+            let egress = it.holder.as_ref().map(|holder| holder.name.clone()).unwrap_or_default();
+            let pinned = if it.pinned { "yes" } else { "no" }.to_owned();
+            table.push(vec![it.address.clone(), egress, pinned, it.epoch.unwrap_or_default().to_string()]);
+        }
+        Some(table)
+    }
+}
+
+/// A Node, and the session of its agent.
+pub struct NodeWithSession {
+    node: v1::Node,
+    session: Option<v1::NodeSession>,
+}
+
+impl Describable for v1::Node {
+    type Described = NodeWithSession;
+
+    fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<NodeWithSession> {
+        let v1::DescribeResponse { enabled, sessions, .. } = description;
+        let mut all: HashMap<String, v1::NodeSession> = sessions.into_iter().map(|it| (it.node.clone(), it)).collect();
+        let one = |node: v1::Node| {
+            let none = || v1::NodeSession { node: node.name.clone(), state: "none".into(), ..Default::default() };
+            let session = enabled.then(|| all.remove(&node.name).unwrap_or_else(none));
+            NodeWithSession { node, session }
+        };
+        items.into_iter().map(one).collect()
+    }
+}
+
+impl ToJson for NodeWithSession {
+    fn to_json(&self) -> Json {
+        let mut value = json!(Json::of(&self.node));
+        if let Some(session) = &self.session {
+            value["session"] = json!(Json::of(session));
+        }
+        Json::Joined(value)
+    }
+}
+
+impl ListView for NodeWithSession {
+    const HEADERS: &'static [&'static str] =
+        &["NODE", "STATE", "EGRESS-IPS", "CAPACITY", "AGENT", "SOURCE", "SESSION", "LEASE", "TROUBLE"];
+    const METER: Option<&'static str> = Some("LEASE");
+    const REFRESH: Option<Duration> = Some(gateway::REFRESH);
+
+    fn id(&self) -> String {
+        self.node.id()
+    }
+
+    fn lines(&self) -> Vec<Vec<String>> {
+        let unknown = || v1::NodeSession { state: UNKNOWN.into(), ..Default::default() };
+        let v1::NodeSession { state, lease_left_ms, trouble, .. } = self.session.clone().unwrap_or_else(unknown);
+        let left = Duration::from_millis(lease_left_ms);
+        let lease = if left.is_zero() { String::new() } else { format!("{:.1}s", left.as_secs_f64()) };
+        vec![self.node.lines().into_iter().flatten().chain([state, lease, trouble]).collect()]
+    }
+
+    fn details(&self) -> Option<Table> {
+        self.node.details()
+    }
+}
+
+impl ListView for v1::Attachment {
+    const HEADERS: &'static [&'static str] = &["POD", "INTERFACE", "ADDRESSES", "NETWORK", "CONTAINER", "SINCE"];
+
+    fn id(&self) -> String {
+        format!("{}/{}", self.container, self.interface)
+    }
+
+    fn lines(&self) -> Vec<Vec<String>> {
+        let (addresses, container) = (self.addresses.join(","), short_id(&self.container));
+        vec![vec![
+            self.pod.clone(),
+            self.interface.clone(),
+            addresses,
+            self.network.clone(),
+            container,
+            self.since.clone(),
+        ]]
+    }
+}
+
+/// The attachments of a Node, by Pod.
+async fn attachments(client: &Client, node: &str, reading: Reading) -> Fetched<v1::Attachment> {
+    let page = async |read| {
+        let answer = client.list_attachments(v1::ListAttachmentsRequest { read, node: node.to_owned() }).await?;
+        Ok((answer.header, answer.attachments, answer.next_page_token))
+    };
+    let (header, mut items) = reading.pages(page).await?;
+    items.sort_by(|one, other| (&one.pod, &one.since).cmp(&(&other.pod, &other.since)));
+    Ok((header, items))
+}
+
+/// All Nodes, or one with what it carries.
+pub async fn fetch(client: &Client, name: &str, reading: Reading) -> Fetched<v1::Node> {
+    let page = async |read| {
+        let answer = client.list_nodes(v1::ListNodesRequest { read, name: name.to_owned() }).await?;
+        Ok((answer.header, answer.items, answer.next_page_token))
+    };
+    reading.pages(page).await
+}
+
+/// Runs the verb.
+pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Failure> {
+    match verb {
+        NodeVerb::List { options } => {
+            gateway::list(arguments, options, async |client| fetch(client, "", options.reading).await).await
+        }
+        NodeVerb::Get { name, reading } => {
+            gateway::get(arguments, reading, ("Node", &name), async |client| fetch(client, &name, reading).await).await
+        }
+        NodeVerb::Load { reading } => {
+            let (header, nodes) = fetch(&arguments.client().await?, "", reading).await?;
+            reading.remark(&header);
+            if arguments.for_people() {
+                output::say(diagrams::node_load(&nodes))
+            } else {
+                output::value(arguments.output, &output::Items::new(&header, &nodes))
+            }
+        }
+        NodeVerb::Attachments { name, options } => {
+            list_view::list(arguments, options, async |client| attachments(client, &name, options.reading).await).await
+        }
+        NodeVerb::Fence { name } => operate(arguments, Action::Fence(v1::Fence { node: name })).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_shows_its_session_or_that_it_has_none() {
+        let nodes = || ["a", "b"].map(|name| v1::Node { name: name.into(), ..Default::default() }).to_vec();
+        let cells = |node: &NodeWithSession| node.lines()[0][6..].join("|");
+        let (node, state, trouble) = ("a".into(), "active".into(), "no route".into());
+        let sessions = vec![v1::NodeSession { node, state, trouble, lease_left_ms: 2_610, ..Default::default() }];
+        let shown = v1::Node::join(nodes(), v1::DescribeResponse { enabled: true, sessions, ..Default::default() });
+        assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route", "none||"]);
+        assert_eq!(json!(shown[0].to_json())["session"]["leaseLeftMs"], 2_610);
+        assert_eq!(cells(&v1::Node::join(nodes(), v1::DescribeResponse::default())[0]), "unknown||");
+    }
+}

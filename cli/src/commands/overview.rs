@@ -1,0 +1,41 @@
+//! The part of `status` about the whole group: its members, the pools that run out, and what waits.
+
+use holdfast_api::v1;
+use holdfast_server::wire::words::counted;
+use jiff::SignedDuration;
+
+/// The lines for what one replica says of its group and of its ledger.
+pub fn lines(status: &v1::StatusResponse) -> Vec<String> {
+    let members = status.members.iter().map(|it| match (it.leader, it.voter) {
+        (true, _) => format!("{} (leader)", it.name),
+        (false, true) => it.name.clone(),
+        (false, false) => format!("{} (learner)", it.name),
+    });
+    let mut lines = vec![listed("members", members)];
+    if let Some(ledger) = &status.ledger {
+        let pools = ledger.nearly_full.iter().map(|it| format!("{} ({} of {} free)", it.pool, it.free, it.total));
+        let more = ledger.nearly_full_total.saturating_sub(ledger.nearly_full.len() as u64);
+        lines.extend([
+            listed("pools nearly full", pools.chain((more > 0).then(|| format!("and {more} more")))),
+            listed("waiting", ledger.waiting.iter().map(waiters)),
+            listed(
+                "Egress addresses on no Node",
+                ledger.unplaced.iter().map(|it| format!("{} {}", it.count, it.reason)),
+            ),
+        ]);
+    }
+    lines
+}
+
+fn listed(what: &str, items: impl Iterator<Item = String>) -> String {
+    let items = items.collect::<Vec<_>>().join(", ");
+    format!("{what}: {}", if items.is_empty() { "none" } else { &items })
+}
+
+fn waiters(it: &v1::Waiters) -> String {
+    let who = match it.kind.as_str() {
+        "egress" => counted(it.count, "Egress address", "Egress addresses"),
+        kind => counted(it.count, kind, &format!("{kind}s")),
+    };
+    format!("{who} (for up to {:#})", SignedDuration::from_secs(it.longest_seconds.cast_signed()))
+}

@@ -1,0 +1,114 @@
+//! `holdfast pool`.
+
+use std::net::IpAddr;
+
+use clap::Subcommand;
+use holdfast_api::{Client, v1};
+
+use super::arguments::{ClientArguments, Reading};
+use super::list_view::{self, Fetched, ListOptions, ListView};
+use super::names::{PoolKind, reference};
+use super::{diagrams, grant, output};
+use crate::failure::Failure;
+
+/// See `holdfast pool --help`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum PoolVerb {
+    /// List pools, with how much of each is used
+    List {
+        /// Only pools of this kind
+        #[arg(long, value_enum)]
+        kind: Option<PoolKind>,
+        #[command(flatten)]
+        options: ListOptions,
+    },
+    /// Show one pool
+    Get {
+        /// Its name
+        name: String,
+        /// Its kind [default: both]
+        #[arg(long, value_enum)]
+        kind: Option<PoolKind>,
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// Draw where in a pool addresses are held
+    Map {
+        /// Its name
+        name: String,
+        /// Its kind [default: both]
+        #[arg(long, value_enum)]
+        kind: Option<PoolKind>,
+        #[command(flatten)]
+        reading: Reading,
+    },
+}
+
+impl ListView for v1::Pool {
+    const HEADERS: &'static [&'static str] = &[
+        "KIND",
+        "NAME",
+        "TOTAL",
+        "USED",
+        "KEPT",
+        "FREE",
+        "LARGEST-FREE-RUN",
+        "COOLING",
+        "HEADROOM",
+        "RANGES",
+        "STATE",
+    ];
+
+    fn id(&self) -> String {
+        format!("{} {}", self.kind, self.name)
+    }
+
+    fn lines(&self) -> Vec<Vec<String>> {
+        let numbers = [self.total, self.used, self.kept, self.free, self.largest_free_run, self.cooling, self.headroom];
+        let mut cells = vec![self.kind.clone(), self.name.clone()];
+        cells.extend(numbers.iter().map(ToString::to_string));
+        cells.extend([self.ranges.join(","), self.state.clone()]);
+        vec![cells]
+    }
+}
+
+/// All pools, or those of one kind, or of one name.
+pub async fn fetch(client: &Client, kind: Option<PoolKind>, name: &str, reading: Reading) -> Fetched<v1::Pool> {
+    let kind = kind.map_or("", PoolKind::name);
+    let page = async |read| {
+        let request = v1::ListPoolsRequest { read, kind: kind.to_owned(), name: name.to_owned() };
+        let answer = client.list_pools(request).await?;
+        Ok((answer.header, answer.items, answer.next_page_token))
+    };
+    reading.pages(page).await
+}
+
+/// Runs `map`. Programs get the answer of `get`.
+async fn map(arguments: &ClientArguments, kind: Option<PoolKind>, name: &str, reading: Reading) -> Result<(), Failure> {
+    let client = arguments.client().await?;
+    let (header, pools) = fetch(&client, kind, name, reading).await?;
+    if pools.is_empty() || !arguments.for_people() {
+        return list_view::get(arguments, reading, ("pool", name), (header, pools));
+    }
+    reading.remark(&header);
+    for pool in pools {
+        let (_, held) = grant::fetch(&client, &[reference(&pool.kind, name)], reading).await?;
+        let held: Vec<IpAddr> = held.iter().filter_map(|it| it.address.parse().ok()).collect();
+        output::say(diagrams::pool_map(&pool, &held))?;
+    }
+    Ok(())
+}
+
+/// Runs the verb.
+pub async fn run(arguments: &ClientArguments, verb: PoolVerb) -> Result<(), Failure> {
+    match verb {
+        PoolVerb::List { kind, options } => {
+            list_view::list(arguments, options, async |client| fetch(client, kind, "", options.reading).await).await
+        }
+        PoolVerb::Map { name, kind, reading } => map(arguments, kind, &name, reading).await,
+        PoolVerb::Get { name, kind, reading } => {
+            let found = fetch(&arguments.client().await?, kind, &name, reading).await?;
+            list_view::get(arguments, reading, ("pool", &name), found)
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! `holdfast reservation`.
+
+use clap::Subcommand;
+use holdfast_api::v1::command::Action;
+use holdfast_api::{Client, v1};
+use holdfast_server::wire::words::counted;
+
+use super::arguments::{ClientArguments, Reading};
+use super::list_view::{self, Fetched, ListOptions, ListView};
+use super::names::Namespaced;
+use super::proposal;
+use super::table::Table;
+use crate::failure::Failure;
+
+/// See `holdfast reservation --help`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ReservationVerb {
+    /// List reservations, with their blocks and what they wait for
+    List {
+        /// Only of this namespace
+        #[arg(short, long)]
+        namespace: Option<String>,
+        #[command(flatten)]
+        options: ListOptions,
+    },
+    /// Show one reservation with its ordinals
+    Get {
+        /// The StatefulSet: NAMESPACE/NAME, or NAME in the namespace default
+        name: Namespaced,
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// Free retained addresses that nobody needs
+    #[command(after_help = "\
+An ordinal that a Pod uses, or that its StatefulSet wants, is refused.")]
+    Release {
+        /// The StatefulSet, which may be gone: NAMESPACE/NAME, or NAME in the namespace default
+        name: Namespaced,
+        /// Only this ordinal [default: all that can be freed]
+        #[arg(long)]
+        ordinal: Option<u32>,
+    },
+}
+
+/// The most blocks in a line; `reservation get -o json` has all.
+const BLOCKS_SHOWN: usize = 6;
+
+fn blocks(it: &v1::Reservation) -> String {
+    let mut blocks: Vec<String> = it.blocks.iter().take(BLOCKS_SHOWN).map(|block| block.text.clone()).collect();
+    let more = (it.block_count as usize).saturating_sub(blocks.len());
+    blocks.extend((more > 0).then(|| format!("and {more} more")));
+    blocks.join(", ")
+}
+
+/// `2 until 2126-11-30T08:00:00.123Z`.
+fn retained(it: &v1::Reservation) -> String {
+    match (it.retained, &it.retained_until) {
+        (0, _) => String::new(),
+        (retained, None) => retained.to_string(),
+        (retained, Some(until)) => format!("{retained} until {until}"),
+    }
+}
+
+impl ListView for v1::Reservation {
+    const HEADERS: &'static [&'static str] =
+        &["STATEFULSET", "PHASE", "REPLICAS", "ADDRESSES", "PODS", "BLOCKS", "HEADROOM", "RETAINED", "WAITING"];
+
+    fn id(&self) -> String {
+        format!("{}/{}", self.namespace, self.name)
+    }
+
+    fn lines(&self) -> Vec<Vec<String>> {
+        let phase = match self.remaining {
+            0 => self.phase.clone(),
+            left => format!("{}, {} left", self.phase, counted(left, "ordinal", "ordinals")),
+        };
+        vec![vec![
+            self.id(),
+            phase,
+            self.replicas.map(|replicas| replicas.to_string()).unwrap_or_default(),
+            self.addresses.to_string(),
+            self.pods.to_string(),
+            blocks(self),
+            self.headroom.join(", "),
+            retained(self),
+            self.waiting.as_ref().map(|wait| wait.text.clone()).unwrap_or_default(),
+        ]]
+    }
+
+    fn details(&self) -> Option<Table> {
+        let mut table = Table::new(&["ORDINAL", "ADDRESSES", "POD", "STATE"]);
+        for it in &self.ordinals {
+            let former = |held: &v1::HeldAddress| held.holder.as_ref().is_some_and(|holder| holder.former);
+            let shown =
+                |held: &v1::HeldAddress| format!("{}{}", held.address, if former(held) { " (former)" } else { "" });
+            let addresses = it.addresses.iter().map(shown).collect::<Vec<_>>().join(", ");
+            table.push(vec![it.ordinal.to_string(), addresses, it.pod.clone().unwrap_or_default(), it.state.clone()]);
+        }
+        Some(table)
+    }
+}
+
+/// All reservations, or those of one namespace, or one with its ordinals.
+pub async fn fetch(client: &Client, namespace: &str, name: &str, reading: Reading) -> Fetched<v1::Reservation> {
+    let page = async |read| {
+        let request = v1::ListReservationsRequest { read, namespace: namespace.to_owned(), name: name.to_owned() };
+        let answer = client.list_reservations(request).await?;
+        Ok((answer.header, answer.items, answer.next_page_token))
+    };
+    reading.pages(page).await
+}
+
+/// Runs the verb.
+pub async fn run(arguments: &ClientArguments, verb: ReservationVerb) -> Result<(), Failure> {
+    match verb {
+        ReservationVerb::List { namespace, options } => {
+            let namespace = namespace.unwrap_or_default();
+            let fetch = async |client: &Client| fetch(client, &namespace, "", options.reading).await;
+            list_view::list(arguments, options, fetch).await
+        }
+        ReservationVerb::Get { name: Namespaced { namespace, name }, reading } => {
+            let (header, parts) = fetch(&arguments.client().await?, &namespace, &name, reading).await?;
+            // Later pages have more of its ordinals.
+            let whole = parts.into_iter().reduce(|mut whole, part| {
+                whole.ordinals.extend(part.ordinals);
+                whole
+            });
+            let found = (header, whole.into_iter().collect());
+            list_view::get(arguments, reading, ("reservation", &format!("{namespace}/{name}")), found)
+        }
+        ReservationVerb::Release { name, ordinal } => release(arguments, name, ordinal).await,
+    }
+}
+
+/// Frees what is retained. One command frees as much as one entry of the log may, so it is repeated until none is left.
+async fn release(arguments: &ClientArguments, name: Namespaced, ordinal: Option<u32>) -> Result<(), Failure> {
+    let client = arguments.client().await?;
+    let action = Action::ReleaseRetained(v1::ReleaseRetained { id: Some(name.reference("StatefulSet")), ordinal });
+    let commands = vec![v1::Command { action: Some(action) }];
+    loop {
+        let request = v1::ProposeRequest { source: String::new(), commands: commands.clone() };
+        let results = client.propose(request).await?.results;
+        if !results.iter().flat_map(|result| &result.waiting).any(|reason| reason.code == "Queued") {
+            return proposal::print(arguments.output, &results);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_that_is_progressing_says_how_much_is_left() {
+        let shown = |remaining| {
+            let it = v1::Reservation { phase: "Progressing".into(), remaining, ..v1::Reservation::default() };
+            it.lines()[0][1].clone()
+        };
+        let expected = ["Progressing", "Progressing, 1 ordinal left", "Progressing, 1200 ordinals left"];
+        assert_eq!([0, 1, 1_200].map(shown), expected);
+    }
+}

@@ -1,0 +1,187 @@
+//! `holdfast recover` and `holdfast snapshot restore`: a new group out of a replica's data, a snapshot or an archive.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use futures::{StreamExt, stream};
+use holdfast_raft::{Contents, Error, Remains, Summary};
+use holdfast_server::archive::{Folder, Location};
+use holdfast_server::wire::{self, words};
+
+use super::output::{remark, say};
+use crate::failure::Failure;
+
+/// The most that index and revision are raised at a time, so that they stay exact as numbers of JSON.
+const RAISE_MAX: u64 = 1_000_000_000_000;
+/// The segments of an archive's log that are fetched at a time.
+const SEGMENTS_AT_ONCE: usize = 16;
+
+/// The only member of the new group.
+#[derive(Args, Clone, Debug)]
+struct Founder {
+    /// The replica's data directory. No replica may run there
+    #[arg(long, visible_alias = "data", value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Where other replicas will reach this one [default: where they did]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    address: Option<String>,
+    /// Raise the log index and the revision by so much, which has to be more than the lost group got further
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000_000_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=RAISE_MAX))]
+    raise: u64,
+}
+
+/// See `holdfast recover --help`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+The new group has one member, this replica. Start it as before, and add the others with empty
+directories: holdfast member add NAME --address HOST:PORT.
+
+What only the lost replicas had is lost. They end when they find the new group. Until then two of
+them are a second group that gives the same addresses, so keep them from starting.
+
+Examples:
+  holdfast recover --data-dir /var/lib/holdfast                      says what is there
+  holdfast recover --data-dir /var/lib/holdfast --force-new-group    makes the new group")]
+pub struct RecoverArgs {
+    #[command(flatten)]
+    founder: Founder,
+    /// Make the new group. Without this, nothing is changed
+    #[arg(long)]
+    force_new_group: bool,
+    /// Use this snapshot file, as `holdfast snapshot restore` does. The data directory has to be empty
+    #[arg(long, value_name = "FILE", requires = "force_new_group")]
+    from: Option<PathBuf>,
+    /// The replica's name, for a snapshot file [default: the first member by name]
+    #[arg(long, requires = "from")]
+    name: Option<String>,
+}
+
+/// See `holdfast snapshot restore --help`.
+#[derive(Args, Clone, Debug)]
+pub struct RestoreArgs {
+    /// A snapshot file
+    #[arg(required_unless_present = "archive", conflicts_with = "archive")]
+    file: Option<PathBuf>,
+    /// Use the newest snapshot of this archive and the log after it: a directory, or `s3://BUCKET/PREFIX`
+    #[arg(long, value_name = "LOCATION")]
+    archive: Option<Location>,
+    /// The id of the lost group, if the archive has several
+    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    group: Option<String>,
+    /// If the archive's log is damaged or has a gap, restore what precedes that
+    #[arg(long, conflicts_with = "file")]
+    partial: bool,
+    /// The replica's name [default: the first member by name]
+    #[arg(long)]
+    name: Option<String>,
+    #[command(flatten)]
+    founder: Founder,
+}
+
+fn address(text: &str) -> Result<String, String> {
+    wire::host_and_port("address", text.to_owned()).map_err(|invalid| invalid.to_string())
+}
+
+/// Runs `recover`.
+pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
+    let RecoverArgs { founder, force_new_group, from, name } = args;
+    let remains = match from {
+        Some(file) => founder.unpack(&file, name)?,
+        None => Remains::open(&founder.data_dir, founder.address.clone())?,
+    };
+    if force_new_group {
+        return founder.found_group(remains).await;
+    }
+    remark(describe(&remains.summary()?));
+    let how = "--force-new-group makes this replica the only member of a new group";
+    Err(Failure::Usage(format!("nothing was changed: {how}")))
+}
+
+/// Runs `snapshot restore`.
+pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
+    let RestoreArgs { file, archive, group, partial, name, founder } = args;
+    let Some(archive) = archive else {
+        return founder.found_group(founder.unpack(&file.unwrap_or_default(), name)?).await;
+    };
+    let folder = folder_of(&archive, group).await?;
+    // A container may have nowhere else to write.
+    std::fs::create_dir_all(&founder.data_dir)?;
+    let copy = tempfile::NamedTempFile::new_in(&founder.data_dir)?;
+    let index = fetch_snapshot(&folder, copy.path()).await?;
+    let remains = founder.unpack(copy.path(), name)?;
+    drop(copy);
+    let later = stream::iter(folder.segments.iter().copied().filter(|(_, last)| *last > index));
+    let mut segments = later.map(|range| folder.get_segment(range)).buffered(SEGMENTS_AT_ONCE);
+    while let Some(segment) = segments.next().await {
+        match remains.replay(&segment?).await {
+            Err(why @ (Error::ArchiveGap { .. } | Error::Undecodable { .. })) => {
+                if !partial {
+                    return Err(Failure::Refused(format!("archive: {why}: restore what precedes it with --partial")));
+                }
+                remark(format_args!("warning: the rest of the archive's log is left out: {why}"));
+                break;
+            }
+            replayed => replayed?,
+        }
+    }
+    founder.found_group(remains).await
+}
+
+/// What an archive has of this group, or of its only one.
+async fn folder_of(archive: &Location, group: Option<String>) -> Result<Folder, Failure> {
+    let groups = archive.groups().await?;
+    let only = groups.first().filter(|_| groups.len() == 1).cloned();
+    if let Some(group) = group.or(only).filter(|group| groups.contains(group)) {
+        return Ok(Folder::open(archive, &group).await?);
+    }
+    let mut lines = vec![format!("group: --group has to name one of the archive's {} groups", groups.len())];
+    for group in groups {
+        if let Some((index, at)) = Folder::open(archive, &group).await?.snapshots.pop_last() {
+            let at = jiff::Timestamp::try_from(at).unwrap_or_default();
+            lines.push(format!("  {group}: the newest snapshot has entry {index} and is of {at}"));
+        }
+    }
+    Err(Failure::Usage(lines.join("\n")))
+}
+
+/// Copies the newest snapshot that is sound to a file, and returns its last index.
+async fn fetch_snapshot(folder: &Folder, to: &Path) -> Result<u64, Failure> {
+    for index in folder.snapshots.keys().rev() {
+        folder.get_snapshot(*index, to).await?;
+        match Contents::read(to) {
+            Ok(contents) => return Ok(contents.index),
+            Err(Error::Store(why)) => remark(format_args!("warning: the snapshot of entry {index} is damaged: {why}")),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(Failure::Refused("archive: it has no sound snapshot of this group".to_owned()))
+}
+
+impl Founder {
+    fn unpack(&self, file: &Path, name: Option<String>) -> Result<Remains, Error> {
+        Remains::from_snapshot(file, &self.data_dir, name, self.address.clone())
+    }
+
+    async fn found_group(&self, remains: Remains) -> Result<(), Failure> {
+        remark(describe(&remains.summary()?));
+        let Summary { name, cluster, last_log, revision, .. } = remains.found_group(self.raise).await?;
+        remark("WARNING: no former member may start again with its data: two groups would give the same addresses");
+        remark("WARNING: if the group still has a quorum, starting this replica stops it: use `member replace`");
+        let group = cluster.map(|id| id.to_string()).unwrap_or_default();
+        say(format_args!("{name} is the only member of the new group {group}: entry {last_log}, revision {revision}"))
+    }
+}
+
+/// What is there, and what is lost.
+fn describe(summary: &Summary) -> String {
+    let Summary { name, cluster, members, last_log, term, applied, revision, time } = summary;
+    let (members, time) = (members.join(", "), words::time(*time));
+    let group = cluster.map_or_else(|| "a snapshot".to_owned(), |cluster| format!("group {cluster}"));
+    format!(
+        "{name} has the data of {group} with the members {members}\n\
+         the log ends with entry {last_log} of term {term}\n\
+         the ledger is at entry {applied}, revision {revision}, {time}\n\
+         whatever the group acknowledged after entry {last_log} is lost, and so is the history"
+    )
+}

@@ -1,0 +1,84 @@
+//! `holdfast snapshot`: takes, saves, inspects and restores snapshots.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use bytesize::ByteSize;
+use clap::Subcommand;
+use holdfast_api::{Client, v1};
+use holdfast_raft::Contents;
+
+use super::arguments::ClientArguments;
+use super::output::{self, Format};
+use super::responses::Answers;
+use super::restore::{RestoreArgs, restore};
+use super::table::Table;
+use crate::failure::Failure;
+
+/// See `holdfast snapshot --help`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum SnapshotVerb {
+    /// Take a snapshot on each endpoint, which lets it purge its log
+    Take(ClientArguments),
+    /// Save everything that is acknowledged to a file, and verify the file
+    Save {
+        /// The file. One that is there is replaced only by a sound one
+        file: PathBuf,
+        /// Save what the first replica that answers has applied. This needs no quorum
+        #[arg(long)]
+        stale: bool,
+        #[command(flatten)]
+        arguments: ClientArguments,
+    },
+    /// Verify a snapshot file, and show what it has
+    Inspect {
+        /// The file
+        file: PathBuf,
+        /// The form of the answer
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Format,
+    },
+    /// Make a new group of one replica out of a snapshot file or an archive, in an empty directory
+    Restore(RestoreArgs),
+}
+
+/// Runs `snapshot`.
+pub async fn run(verb: SnapshotVerb) -> Result<(), Failure> {
+    match verb {
+        SnapshotVerb::Take(arguments) => {
+            let answers = Answers::of(&arguments, async |client| client.snapshot(v1::SnapshotRequest {}).await).await?;
+            answers.print(&arguments, &["ENDPOINT", "INDEX"], |at, it| vec![at.to_owned(), it.index.to_string()])
+        }
+        SnapshotVerb::Save { file, stale, arguments } => {
+            show(&save(&arguments.client().await?, &file, stale).await?, arguments.output)
+        }
+        SnapshotVerb::Inspect { file, output } => show(&Contents::read(&file)?, output),
+        SnapshotVerb::Restore(args) => restore(args).await,
+    }
+}
+
+/// Writes a snapshot to a file that only its owner may read. The file gets its name once it is verified.
+async fn save(client: &Client, path: &Path, stale: bool) -> Result<Contents, Failure> {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    let mut parts = client.snapshot_save(stale).await?;
+    while let Some(next) = parts.message().await.map_err(|status| Failure::Replica(status.message().to_owned()))? {
+        file.write_all(&next.data)?;
+    }
+    file.as_file().sync_all()?;
+    let contents = Contents::read(file.path())?;
+    file.persist(path).map_err(|failed| failed.error)?;
+    std::fs::File::open(directory)?.sync_all()?;
+    Ok(contents)
+}
+
+fn show(it: &Contents, format: Format) -> Result<(), Failure> {
+    if format != Format::Table {
+        return output::value(format, it);
+    }
+    let mut table = Table::new(&["INDEX", "REVISION", "ROWS", "CHANGES", "RULES", "DIGEST", "SIZE", "MEMBERS"]);
+    let mut cells = [it.index, it.revision, it.rows, it.changes, it.rules.into()].map(|n| n.to_string()).to_vec();
+    cells.extend([it.digest.clone(), ByteSize(it.bytes).to_string(), it.members.join(",")]);
+    table.push(cells);
+    output::say(table)
+}

@@ -1,0 +1,121 @@
+//! Applies the files of a directory again whenever they change.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use holdfast_api::Client;
+use holdfast_bridge::translate::{self, Plan};
+use holdfast_raft::Node;
+use holdfast_statemachine::{Action, Source};
+use notify::event::{AccessKind, AccessMode};
+use notify::{EventKind, RecursiveMode, Watcher};
+use tokio::sync::mpsc;
+
+use crate::commands::{declare, is_refused, read_manifests, remark};
+use crate::failure::Failure;
+
+/// The deadline of each call to the replicas.
+pub const CALL: Duration = Duration::from_secs(30);
+/// Files are read after this long without a write: an editor may write several times.
+const QUIET: Duration = Duration::from_millis(100);
+
+/// The declarations of the files, and those already proposed.
+pub struct Applied {
+    client: Client,
+    /// One of the replicas. Its ledger has what was declared before.
+    node: Node,
+    source: Source,
+    paths: Vec<PathBuf>,
+    lenient: bool,
+    proposed: Vec<Action>,
+}
+
+/// The result of applying the files.
+pub struct Outcome {
+    /// How many objects the files declare.
+    pub objects: usize,
+    /// Refused commands, with their reasons.
+    pub refused: Vec<String>,
+    /// How many commands were proposed.
+    pub proposed: usize,
+}
+
+impl Applied {
+    /// Nothing yet.
+    pub fn new(client: Client, node: Node, source: Source, paths: Vec<PathBuf>, lenient: bool) -> Applied {
+        Applied { client, node, source, paths, lenient, proposed: Vec::new() }
+    }
+
+    /// Reads the files again and applies what differs from what was proposed last.
+    pub async fn again(&mut self) -> Result<Outcome, Failure> {
+        let plan = read_manifests(&self.paths, &self.source, self.lenient)?;
+        self.apply(plan).await
+    }
+
+    /// Applies what differs from what was proposed last; objects that are not declared any more are deleted.
+    pub async fn apply(&mut self, plan: Plan) -> Result<Outcome, Failure> {
+        let actions: Vec<Action> = plan.commands.into_iter().map(|command| command.action).collect();
+        let new: Vec<Action> = actions.iter().filter(|action| !self.proposed.contains(action)).cloned().collect();
+        let mut results = declare(&self.client, &self.source, &new).await?;
+        let current = self.node.read_index(Instant::now() + CALL).await;
+        current.map_err(|error| Failure::Replica(error.to_string()))?;
+        let gone = self.node.read(|ledger| translate::gone(ledger.tables(), &self.source, &plan.declared));
+        let deletions = translate::deletions(&gone, &self.source, None);
+        let deletions: Vec<Action> = deletions.into_iter().map(|command| command.action).collect();
+        results.extend(declare(&self.client, &self.source, &deletions).await?);
+        self.proposed = actions;
+        let (refused, accepted): (Vec<_>, Vec<_>) = results.into_iter().partition(is_refused);
+        // For example, that a pool goes only with its last address.
+        accepted.iter().filter(|result| !result.notes.is_empty()).for_each(|result| remark(&result.text));
+        let refused = refused.into_iter().map(|result| result.text).collect();
+        Ok(Outcome { objects: plan.declared.len(), refused, proposed: new.len() + deletions.len() })
+    }
+}
+
+/// Notices writes below the paths.
+pub struct Files {
+    // Watching ends when this is dropped.
+    _watcher: notify::RecommendedWatcher,
+    written: mpsc::Receiver<()>,
+}
+
+impl Files {
+    /// Watches from now on.
+    pub fn watch(paths: &[PathBuf]) -> Result<Files, Failure> {
+        // One place is enough: it stands for any number of writes since the last reading.
+        let (sender, written) = mpsc::channel(1);
+        let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+            let kind = event.map_or(EventKind::Any, |event| event.kind);
+            // Reading the files makes events, too.
+            let written = !kind.is_access() || kind == EventKind::Access(AccessKind::Close(AccessMode::Write));
+            if written && sender.try_send(()).is_err() {
+                // A notice waits already, or the receiver is gone.
+            }
+        })
+        .map_err(failed)?;
+        for path in paths {
+            if path.is_dir() {
+                watcher.watch(path, RecursiveMode::Recursive).map_err(failed)?;
+            } else {
+                // Editors replace a file by a new one: only a watch of the directory sees that.
+                let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+                watcher.watch(parent.unwrap_or(Path::new(".")), RecursiveMode::NonRecursive).map_err(failed)?;
+            }
+        }
+        Ok(Files { _watcher: watcher, written })
+    }
+
+    /// Resolves a moment after the last write. `None`: the watching has ended.
+    pub async fn written(&mut self) -> Option<()> {
+        self.written.recv().await?;
+        while let Ok(more) = tokio::time::timeout(QUIET, self.written.recv()).await {
+            more?;
+        }
+        Some(())
+    }
+}
+
+#[allow(clippy::needless_pass_by_value)]
+fn failed(error: notify::Error) -> Failure {
+    Failure::Replica(format!("watching the files: {error}"))
+}

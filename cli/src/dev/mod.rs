@@ -1,0 +1,280 @@
+//! `holdfast dev`: three replicas in one process, fed with the manifests of a directory.
+
+mod cluster;
+mod follow;
+mod replicas;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use holdfast_api::{Client, ClientError, v1};
+use holdfast_bridge::session::Options;
+use holdfast_server::config::Mode;
+use holdfast_server::logging;
+use holdfast_server::serve::Signals;
+use holdfast_server::wire::words::counted;
+use holdfast_statemachine::Source;
+
+use crate::commands::{self, Format, Reading, remark, say};
+use crate::failure::Failure;
+use cluster::Cluster;
+use follow::{Applied, CALL, Files};
+use replicas::Replicas;
+
+/// See `holdfast dev --help`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Each DIR is a directory or a file of manifests, as for `holdfast apply`. No Kubernetes is needed. The
+files are applied, and again whenever they change: edit one, and see what changes, at which revision
+and why. Objects that are removed from the files are deleted.
+
+With --kubernetes, the objects are those of the current kubeconfig's cluster. Their addresses and
+placements are decided here and written back to the cluster. A cluster that another group serves is
+refused.
+
+Examples:
+  holdfast dev deploy/examples
+  holdfast dev --kubernetes                      for the cluster of the current kubeconfig
+  holdfast dev deploy/examples --once -o yaml    pools and Egresses as Kubernetes will hold them")]
+pub struct DevArgs {
+    /// Directories or files of manifests
+    #[arg(required_unless_present = "kubernetes", value_name = "DIR")]
+    paths: Vec<PathBuf>,
+    /// Follow the Kubernetes API of the current kubeconfig instead of files, without or beside Antrea
+    #[arg(
+        long,
+        value_enum,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "standalone",
+        conflicts_with_all = ["paths", "once", "lenient"]
+    )]
+    kubernetes: Option<Mode>,
+    /// Keep the replicas' data in this directory [default: a temporary one]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Where the three replicas listen [default: 127.0.0.1:7601 to 7603 if all are free, else free ports]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    listen: Vec<String>,
+    /// How Egress addresses are placed
+    #[arg(long, value_parser = commands::POLICIES)]
+    policy: Option<String>,
+    /// Print what the group holds, and end
+    #[arg(long)]
+    once: bool,
+    /// Ignore fields that a kind does not have, with a warning, instead of refusing the files
+    #[arg(long)]
+    lenient: bool,
+    /// With --once: table, or json or yaml as `holdfast export` prints them
+    #[arg(short, long, value_enum, default_value_t, hide_possible_values = true, value_name = "table|json|yaml")]
+    output: Format,
+    /// What is logged to standard error: error, warn, info, debug, trace, or directives
+    #[arg(long, env = "HOLDFAST_LOG_LEVEL", default_value = "error,openraft=off", value_name = "LEVEL")]
+    log_level: String,
+    /// The form of the log
+    #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_enum, default_value = "text")]
+    log_format: logging::Format,
+}
+
+/// Runs until a signal; with `--once`, until everything is printed.
+pub async fn run(args: DevArgs) -> Result<(), Failure> {
+    if !args.once && args.output != Format::Table {
+        return Err(Failure::Usage("-o json and -o yaml need --once".to_owned()));
+    }
+    if !args.once && args.paths.iter().any(|path| path.as_os_str() == "-") {
+        return Err(Failure::Usage("standard input cannot be followed: - needs --once".to_owned()));
+    }
+    if !matches!(args.listen.len(), 0 | 3) {
+        let given = counted(args.listen.len() as u64, "address", "addresses");
+        return Err(Failure::Usage(format!("--listen: {given} given, 3 needed")));
+    }
+    logging::start(args.log_format, &args.log_level)?;
+    holdfast_server::grpc::raise_open_files();
+    let source = Source::Manifests("dev".into());
+    // A mistake in the files is reported before anything starts.
+    let plan = commands::read_manifests(&args.paths, &source, args.lenient)?;
+    let mut signals = Signals::listen()?;
+    let bridge = args.kubernetes.map(|mode| Options { mode: mode.into(), ..Options::default() });
+    let cluster = match bridge {
+        Some(_) => Some(Cluster::unserved().await?),
+        None => None,
+    };
+    let mut replicas = Replicas::start(args.data.as_deref(), &args.listen, bridge.as_ref()).await?;
+    let ended = {
+        let addresses = replicas.addresses().to_vec();
+        let client = Client::new(&addresses)?.with_timeout(CALL);
+        let applied = Applied::new(client.clone(), replicas.first(), source, args.paths.clone(), args.lenient);
+        let mut session = DevRun { client, applied };
+        tokio::select! {
+            ended = session.run(&args, plan, &addresses) => ended,
+            failure = replicas.failed() => Err(failure),
+            _ = signals.next() => Ok(()),
+        }
+    };
+    let group = replicas.first().cluster();
+    let stopped = replicas.stop().await;
+    if let (Some(cluster), Some(group)) = (cluster, group) {
+        cluster.release(&group.to_string()).await;
+    }
+    ended.and(stopped)
+}
+
+struct DevRun {
+    client: Client,
+    applied: Applied,
+}
+
+impl DevRun {
+    async fn run(
+        &mut self,
+        args: &DevArgs,
+        plan: holdfast_bridge::translate::Plan,
+        addresses: &[String],
+    ) -> Result<(), Failure> {
+        if args.kubernetes.is_some() {
+            self.set_policy(args.policy.as_deref()).await?;
+            return self.follow_kubernetes(addresses).await;
+        }
+        // Watching starts before the files are read: no write in between is missed.
+        let files = if args.once { None } else { Some(Files::watch(&args.paths)?) };
+        self.set_policy(args.policy.as_deref()).await?;
+        let applied = self.applied.apply(plan).await?;
+        let revision = if args.output == Format::Table {
+            say(format_args!(
+                "{} declared, three replicas agree\n",
+                counted(applied.objects as u64, "object", "objects")
+            ))?;
+            let shown = Overview::read(&self.client).await?;
+            shown.print(&self.client).await?;
+            if !args.once {
+                shown.invite(addresses, &args.paths)?;
+            }
+            shown.revision
+        } else {
+            commands::value(args.output, &commands::fetch_export(&self.client, Reading::default()).await?)?;
+            0
+        };
+        let refused = Failure::Refused(applied.refused.join("\n"));
+        match files {
+            None if applied.refused.is_empty() => Ok(()),
+            None => Err(refused),
+            Some(files) => {
+                if !applied.refused.is_empty() {
+                    remark(refused);
+                }
+                self.follow(files, revision).await
+            }
+        }
+    }
+
+    async fn set_policy(&self, policy: Option<&str>) -> Result<(), Failure> {
+        let Some(policy) = policy else { return Ok(()) };
+        let settings = Some(v1::Settings { policy: Some(policy.to_owned()), ..v1::Settings::default() });
+        let put = v1::command::Action::PutSettings(v1::PutSettings { settings, force: false });
+        let commands = vec![v1::Command { action: Some(put) }];
+        let answer = self.client.propose_repeatedly(v1::ProposeRequest { source: String::new(), commands }).await?;
+        match answer.results.into_iter().find(commands::is_refused) {
+            Some(refused) => Err(Failure::Refused(refused.text)),
+            None => Ok(()),
+        }
+    }
+
+    /// Prints every change after a revision.
+    async fn print_changes(client: &Client, revision: u64) -> Result<(), Failure> {
+        let mut watch = client.watch(v1::WatchRequest { after_revision: Some(revision), of: Vec::new() });
+        loop {
+            watch.next().await?.changes.iter().try_for_each(|change| say(commands::change(change)))?;
+        }
+    }
+
+    /// Prints every change that the bridge makes.
+    async fn follow_kubernetes(&self, addresses: &[String]) -> Result<(), Failure> {
+        let endpoints = addresses.join(",");
+        say(format_args!("listening on {endpoints}; following the Kubernetes API, until Ctrl-C"))?;
+        if addresses != commands::DEFAULT_ENDPOINTS {
+            say(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
+        }
+        say("from another terminal, try:\n  holdfast status\n  kubectl get ipp,eip,eg")?;
+        Self::print_changes(&self.client, 0).await
+    }
+
+    /// Prints every change, and applies the files whenever they are written.
+    async fn follow(&mut self, mut files: Files, revision: u64) -> Result<(), Failure> {
+        let client = self.client.clone();
+        let printing = Self::print_changes(&client, revision);
+        let applying = async {
+            while files.written().await.is_some() {
+                match self.applied.again().await {
+                    Ok(applied) => {
+                        applied.refused.iter().for_each(remark);
+                        let nothing = applied.proposed == 0;
+                        remark(if nothing { "files read: nothing changed" } else { "files read and applied" });
+                    }
+                    Err(failure @ Failure::Closed) => return Err(failure),
+                    Err(failure) => remark(failure),
+                }
+            }
+            Err(Failure::Replica("the files can no longer be watched".to_owned()))
+        };
+        tokio::select! {
+            ended = printing => ended,
+            ended = applying => ended,
+        }
+    }
+}
+
+/// What the group holds once the files are applied.
+struct Overview {
+    revision: u64,
+    tables: [(&'static str, String); 4],
+    reservations: Vec<v1::Reservation>,
+    egresses: Vec<v1::Egress>,
+}
+
+impl Overview {
+    async fn read(client: &Client) -> Result<Overview, ClientError> {
+        let reading = Reading::default();
+        let (header, pools) = commands::fetch_pools(client, None, "", reading).await?;
+        let (_, reservations) = commands::fetch_reservations(client, "", "", reading).await?;
+        let (_, nodes) = commands::fetch_nodes(client, "", reading).await?;
+        let (_, egresses) = commands::fetch_egresses(client, v1::ListEgressesRequest::default(), reading).await?;
+        let tables = [
+            ("POOLS", commands::table(&pools).to_string()),
+            ("RESERVATIONS", commands::table(&reservations).to_string()),
+            ("NODES", commands::table(&nodes).to_string()),
+            ("EGRESSES", commands::table(&egresses).to_string()),
+        ];
+        Ok(Overview { revision: header.revision, tables, reservations, egresses })
+    }
+
+    /// The tables, then why each homeless Egress address has no Node.
+    async fn print(&self, client: &Client) -> Result<(), Failure> {
+        for (title, table) in &self.tables {
+            say(format_args!("{title}\n{table}\n"))?;
+        }
+        let addresses = self.egresses.iter().flat_map(|egress| &egress.addresses);
+        for address in addresses.filter(|it| it.state == "Unplaced").filter_map(|it| it.address.as_ref()) {
+            let answer = commands::fetch_explanations(client, address, "Address", Reading::default()).await?;
+            answer.items.iter().try_for_each(|it| say(format_args!("{}\n", commands::explanation(it))))?;
+        }
+        Ok(())
+    }
+
+    /// Which verbs to try from another terminal.
+    fn invite(&self, addresses: &[String], paths: &[PathBuf]) -> Result<(), Failure> {
+        let endpoints = addresses.join(",");
+        say(format_args!("listening on {endpoints}"))?;
+        say("from another terminal, try:")?;
+        if addresses != commands::DEFAULT_ENDPOINTS {
+            say(format_args!("  export HOLDFAST_ENDPOINTS={endpoints}"))?;
+        }
+        let waiting = self.reservations.iter().find(|it| it.waiting.is_some()).or(self.reservations.first());
+        let explained = waiting.map_or("NAME".to_owned(), |it| format!("{}/{}", it.namespace, it.name));
+        let placed = self.egresses.iter().flat_map(|egress| &egress.addresses).find_map(|it| it.node.clone());
+        say("  holdfast egress list --watch")?;
+        say(format_args!("  holdfast explain {explained}"))?;
+        say(format_args!("  holdfast drain {}", placed.unwrap_or_else(|| "NODE".to_owned())))?;
+        let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
+        say(format_args!("\nfollowing {}, until Ctrl-C", paths.join(" ")))
+    }
+}

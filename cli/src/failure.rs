@@ -1,0 +1,95 @@
+//! Why a verb failed, and its exit code.
+
+use std::io;
+
+use holdfast_api::ClientError;
+use holdfast_bridge::{FieldProblem, Problem};
+use holdfast_raft::Error as ReplicaError;
+use holdfast_server::Error as ServerError;
+use holdfast_server::archive::ArchiveError;
+use holdfast_server::wire::Invalid;
+
+/// Why a verb failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    /// The group did not answer, or refused the call.
+    #[error("{0}")]
+    Client(#[from] ClientError),
+    /// A rule of the ledger refuses a command.
+    #[error("{0}")]
+    Refused(String),
+    /// Manifests that cannot be read: nothing of them was applied.
+    #[error("{}\nnothing was applied", lines(.0))]
+    Manifests(Vec<Problem>),
+    /// Manifests that contradict each other: nothing of them was applied.
+    #[error("{}\nnothing was applied", lines(.0))]
+    Objects(Vec<FieldProblem>),
+    /// An answer that cannot be written in the form asked for.
+    #[error("{0}")]
+    Unwritable(#[from] Problem),
+    /// The command line or the configuration is wrong.
+    #[error("{0}")]
+    Usage(String),
+    /// A replica's answer that this release does not understand.
+    #[error("the answer cannot be read: {0}")]
+    Answer(#[from] Invalid),
+    /// A replica in this process cannot go on.
+    #[error("{0}")]
+    Replica(String),
+    /// The reader of standard output went away, as `head` does.
+    #[error("standard output is closed")]
+    Closed,
+    /// Standard output or another file cannot be written or read.
+    #[error("{0}")]
+    Io(io::Error),
+}
+
+impl Failure {
+    /// 0 done, 1 refused by a rule, 2 wrong use, 3 no replica reachable, 4 the fate of a write is unknown.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Failure::Closed => 0,
+            Failure::Client(error) => error.exit_code(),
+            Failure::Refused(_)
+            | Failure::Manifests(_)
+            | Failure::Objects(_)
+            | Failure::Unwritable(_)
+            | Failure::Replica(_)
+            | Failure::Io(_) => 1,
+            Failure::Usage(_) => 2,
+            Failure::Answer(_) => 3,
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Failure {
+        if error.kind() == io::ErrorKind::BrokenPipe { Failure::Closed } else { Failure::Io(error) }
+    }
+}
+
+impl From<ServerError> for Failure {
+    fn from(error: ServerError) -> Failure {
+        match error {
+            ServerError::Config(why) => Failure::Usage(why),
+            ServerError::Replica(why) => Failure::Replica(why),
+            ServerError::Io(error) => error.into(),
+        }
+    }
+}
+
+impl From<ReplicaError> for Failure {
+    fn from(error: ReplicaError) -> Failure {
+        ServerError::from(error).into()
+    }
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Failure {
+        Failure::Replica(format!("archive: {error}"))
+    }
+}
+
+fn lines(problems: &[impl ToString]) -> String {
+    problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,219 @@
+//! The sessions of all Nodes in one term, and who is told to carry what. It has no clock, and does no I/O.
+//!
+//! A Node is told to carry an address only when no other Node may hold it (docs/rules/22-sessions.md).
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+use holdfast_bridge::gateway::Realised;
+use holdfast_statemachine::Name;
+use holdfast_statemachine::session::{PutSessions, Session, SessionState};
+use tracing::warn;
+
+use super::options::GatewayOptions;
+use crate::lease::{Agent, with_margin};
+use crate::placements::{Item, Place, Placements};
+
+/// For how long the connections of an address wait for its next Node.
+const HAND_OVER: Duration = Duration::from_secs(2);
+/// For how long agents that have vanished are waited for, once most of the others are back.
+const STRAGGLERS: Duration = Duration::from_secs(10);
+
+pub struct Sessions {
+    options: GatewayOptions,
+    pub agents: BTreeMap<Name, Agent>,
+    hand_overs: HashMap<IpAddr, (Instant, v1::HandOver)>,
+    /// When the agents that have vanished were last as many as the share.
+    were_many: Instant,
+}
+
+/// How it stands with an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AddressState {
+    Unplaced,
+    Blocked(String),
+    /// It is for this Node, which has not been told yet, for this reason.
+    Waiting(Name, String),
+    Taking(Name),
+    Carried(Name),
+}
+
+impl AddressState {
+    /// The Node to which its traffic is sent. That Node drops the traffic until it carries the address.
+    pub fn node(&self) -> Option<&Name> {
+        match self {
+            AddressState::Waiting(node, _) | AddressState::Taking(node) | AddressState::Carried(node) => Some(node),
+            AddressState::Unplaced | AddressState::Blocked(_) => None,
+        }
+    }
+
+    pub fn realised(&self, address: IpAddr) -> Realised {
+        match self {
+            AddressState::Unplaced => Realised::Unplaced,
+            AddressState::Blocked(why) => Realised::Blocked(why.clone()),
+            AddressState::Waiting(node, why) => {
+                Realised::Pending(format!("{address} is decided for Node {node}, but {why}"))
+            }
+            AddressState::Taking(node) => Realised::Pending(format!("Node {node} is taking {address}")),
+            AddressState::Carried(node) => Realised::On(node.clone()),
+        }
+    }
+}
+
+impl Sessions {
+    pub fn new(options: GatewayOptions, recorded: impl IntoIterator<Item = (Name, Session)>, now: Instant) -> Sessions {
+        let agents = recorded.into_iter().map(|(node, it)| (node, Agent::new(Some(it), now + options.election)));
+        Sessions { options, agents: agents.collect(), hand_overs: HashMap::new(), were_many: now }
+    }
+
+    /// See [`Agent::open`].
+    pub fn open(&mut self, node: &Name, boot: Name, now: Instant) -> bool {
+        self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now)).open(boot)
+    }
+
+    /// See [`Agent::hear`].
+    pub fn hear(&mut self, node: &Name, mut report: v1::NodeReport, is_leaving: bool, now: Instant) -> bool {
+        let Some(agent) = self.agents.get_mut(node) else { return false };
+        for hand_over in std::mem::take(&mut report.hand_overs) {
+            let held = hand_over.address.parse().ok().filter(|it| agent.may_hold.iter().any(|held| held.contains(it)));
+            self.hand_overs.extend(held.map(|address| (address, (now, hand_over))));
+        }
+        agent.hear(report, self.options.lease, is_leaving, now)
+    }
+
+    /// Whether this leader knows what each Node may hold.
+    pub fn are_known(&self) -> bool {
+        self.agents.values().all(|agent| agent.may_hold.is_some())
+    }
+
+    /// The leader did not run or did not lead for this long, so nobody's silence counts for that time.
+    pub fn excuse(&mut self, time: Duration) {
+        self.agents.values_mut().filter(|agent| agent.is_leased()).for_each(|agent| agent.excuse(time));
+    }
+
+    /// Ends the sessions whose leases have run out. Returns whether there were any.
+    pub fn expire(&mut self, decided: &Placements, now: Instant) -> bool {
+        let GatewayOptions { lease, vanish_share, .. } = self.options;
+        self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER);
+        self.agents
+            .retain(|_, it| it.has_stream() || [&it.wanted, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
+        let has_vanished = |agent: &Agent| agent.state() == Some(&SessionState::Vanished);
+        let is_active = |agent: &Agent| agent.state() == Some(&SessionState::Active);
+        let count = |counts: &dyn Fn(&Agent) -> bool| self.agents.values().filter(|agent| counts(agent)).count();
+        let all = count(&|agent| agent.carries() || has_vanished(agent));
+        let are_many = |some: usize| some >= 2 && some * 100 >= all * vanish_share;
+        // Agents that fall silent together are lost up to a heartbeat apart.
+        let window = with_margin(lease) / 2;
+        let at_once =
+            count(&|it| (is_active(it) || has_vanished(it)) && it.lost_at < now + window && now < it.lost_at + lease);
+        if are_many(at_once) || are_many(count(&has_vanished)) {
+            self.were_many = now;
+        }
+        let mut has_changed = false;
+        for (node, agent) in &mut self.agents {
+            let is_ready = decided.nodes.get(node) == Some(&true);
+            if agent.is_leased() && now >= agent.lost_at {
+                let stays = is_active(agent) && is_ready && are_many(at_once);
+                warn!(%node, placements_stay = stays, "the lease of an agent has run out");
+                agent.lose(stays, now);
+                has_changed = true;
+            } else if has_vanished(agent) && (!is_ready || now >= self.were_many + STRAGGLERS) {
+                (agent.wanted, has_changed) = (None, true);
+            }
+        }
+        has_changed
+    }
+
+    /// The sessions that the ledger should have otherwise. They must be [`recorded`](Sessions::recorded) before the next.
+    pub fn propose(&mut self) -> Vec<(Name, Option<Session>)> {
+        let differing = self.agents.iter_mut().filter(|(_, agent)| agent.wanted != agent.recorded);
+        let propose = |(node, agent): (&Name, &mut Agent)| {
+            agent.proposed.clone_from(&agent.wanted);
+            (node.clone(), agent.wanted.clone())
+        };
+        differing.take(PutSessions::MAX).map(propose).collect()
+    }
+
+    pub fn recorded(&mut self) {
+        self.agents.values_mut().for_each(|agent| agent.recorded.clone_from(&agent.proposed));
+    }
+
+    /// Tells each Node what it is to carry. Returns how it stands with each decided address.
+    pub fn assign(&mut self, decided: &Placements) -> Vec<AddressState> {
+        // An address that has been on no Node is probed for again.
+        for it in decided.addresses.iter().filter(|it| matches!(it.place, Place::Nowhere)) {
+            self.hand_overs.remove(&it.address);
+        }
+        let unknown = self.agents.iter().find(|(_, agent)| agent.may_hold.is_none()).map(|(node, _)| node);
+        let mut holders = HashMap::<IpAddr, Vec<&Name>>::new();
+        for (node, agent) in &self.agents {
+            agent.may_hold.iter().flatten().for_each(|address| holders.entry(*address).or_default().push(node));
+        }
+        let mut told = HashMap::<Name, BTreeMap<_, _>>::new();
+        let stand = |it: &Item| {
+            let (node, agent) = self.carrier(it)?;
+            let waiting = |why: &str| Err(AddressState::Waiting(node.clone(), why.to_owned()));
+            if agent.heard.is_none() && agent.may_hold.iter().any(|held| held.contains(&it.address)) {
+                // It has been restarting since before this term.
+                return Ok(AddressState::Carried(node.clone()));
+            }
+            if !agent.was_told(it.address, it.assignment.epoch) {
+                let other = holders.get(&it.address).into_iter().flatten().copied().find(|holder| *holder != node);
+                match other.or(unknown) {
+                    _ if !agent.takes() => return waiting("its agent is not ready"),
+                    Some(other) => return waiting(&format!("Node {other} may still carry it")),
+                    None => {}
+                }
+            }
+            told.entry(node.clone()).or_default().entry(it.address).or_insert_with(|| it.assignment.clone());
+            Ok(match agent.carried.get(&it.address).filter(|carried| carried.epoch == it.assignment.epoch) {
+                Some(carried) if carried.realised => AddressState::Carried(node.clone()),
+                Some(v1::CarriedAddress { obstacle, .. }) if !obstacle.is_empty() => {
+                    AddressState::Blocked(format!("Node {node} does not take {}: {obstacle}", it.address))
+                }
+                _ => AddressState::Taking(node.clone()),
+            })
+        };
+        let standings = decided.addresses.iter().map(stand).map(|it| it.unwrap_or_else(|untold| untold)).collect();
+        for (node, agent) in &mut self.agents {
+            let told = told.remove(node).unwrap_or_default();
+            let hand_overs =
+                told.keys().filter_map(|address| self.hand_overs.remove(address)).map(|(_, it)| it).collect();
+            agent.tell(told, hand_overs);
+        }
+        standings
+    }
+
+    /// The Node that is to carry an address, if its agent can.
+    fn carrier<'a>(&'a self, it: &'a Item) -> Result<(&'a Name, &'a Agent), AddressState> {
+        let address = it.address;
+        match &it.place {
+            Place::Nowhere => Err(AddressState::Unplaced),
+            Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
+            Place::On(node) => match self.agents.get(node) {
+                Some(agent) if agent.carries() => Ok((node, agent)),
+                Some(agent) if agent.state() == Some(&SessionState::Vanished) => Err(AddressState::Blocked(format!(
+                    "{address} stays on Node {node}, whose agent fell silent together with many others: if the Node has \
+                     failed, drain it"
+                ))),
+                _ => Err(AddressState::Waiting(node.clone(), "no agent there carries addresses".to_owned())),
+            },
+            Place::Static => {
+                let mut owners =
+                    self.agents.iter().filter(|(_, it)| it.carries() && it.own_addresses.contains(&address));
+                match (owners.next(), owners.next()) {
+                    (Some(owner), None) => Ok(owner),
+                    (Some((one, _)), Some((other, _))) => {
+                        Err(AddressState::Blocked(format!("several Nodes have {address}: {one} and {other}")))
+                    }
+                    (None, _) => Err(AddressState::Blocked(format!("no Node has {address} on an interface"))),
+                }
+            }
+        }
+    }
+}

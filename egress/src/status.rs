@@ -1,0 +1,156 @@
+//! What operators see of the gateway: metrics, the status of Egresses, and the answer to `Describe`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use holdfast_api::{timestamp, v1};
+use holdfast_bridge::gateway::{GatewayView, Realisation, Realised};
+use holdfast_statemachine::session::SessionState;
+use holdfast_statemachine::{Millis, Name};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+
+use super::options::GatewayOptions;
+use super::sessions::{AddressState, Sessions};
+use crate::lease::{Agent, millis};
+use crate::placements::Placements;
+
+type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
+
+/// The Egress gateway of a replica, over all terms.
+pub struct Gateway {
+    pub(super) options: GatewayOptions,
+    /// What it shares with the bridge.
+    pub view: Arc<GatewayView>,
+    pub(super) renewals: Counter,
+    sessions: Labelled<Gauge>,
+    addresses: Labelled<Gauge>,
+    moves: Labelled<Histogram>,
+}
+
+impl Gateway {
+    /// It does nothing until a server has it, and its replica leads.
+    pub fn new(options: GatewayOptions) -> Gateway {
+        let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
+        drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
+        let (view, renewals, sessions, addresses) = Default::default();
+        let gateway = Gateway { options, view, renewals, sessions, addresses, moves };
+        gateway.count(&[], &[]);
+        gateway
+    }
+
+    /// Adds its metrics to a registry that has the prefix `holdfast`.
+    pub fn register(&self, registry: &mut Registry) {
+        registry.register("gateway_sessions", "Sessions of agents by their state", self.sessions.clone());
+        registry.register(
+            "gateway_addresses",
+            "Egress addresses by whether a Node carries them",
+            self.addresses.clone(),
+        );
+        registry.register("gateway_renewals", "Leases that this replica has granted", self.renewals.clone());
+        let help = "How long an address waited for its former Node to release it, and for its new Node to take it";
+        registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
+    }
+
+    /// Sets the gauges, from the state of each session and of each address.
+    pub fn count(&self, sessions: &[&str], addresses: &[&str]) {
+        for (gauges, states, all) in [
+            (&self.sessions, ["active", "withdrawn", "restarting", "vanished"], sessions),
+            (&self.addresses, ["realised", "unplaced", "pending", "blocked"], addresses),
+        ] {
+            for state in states {
+                gauges.get_or_create(&[("state", state)]).set(all.iter().map(|it| i64::from(*it == state)).sum());
+            }
+        }
+    }
+}
+
+/// How it stands with each address of each Egress, and since when.
+#[derive(Default)]
+pub struct AddressStates(Option<BTreeMap<(Name, IpAddr), Since>>);
+
+#[derive(Clone, PartialEq)]
+struct Since {
+    standing: AddressState,
+    instant: Instant,
+    time: Millis,
+}
+
+impl AddressStates {
+    pub fn update(
+        &mut self,
+        gateway: &Gateway,
+        term: u64,
+        sessions: &Sessions,
+        decided: &Placements,
+        standings: Vec<AddressState>,
+    ) {
+        let state = |standing: &AddressState| match standing {
+            AddressState::Carried(_) => "realised",
+            AddressState::Unplaced => "unplaced",
+            AddressState::Waiting(..) | AddressState::Taking(_) => "pending",
+            AddressState::Blocked(_) => "blocked",
+        };
+        let states: Vec<_> = sessions.agents.values().filter_map(Agent::state).map(SessionState::name).collect();
+        gateway.count(&states, &standings.iter().map(state).collect::<Vec<_>>());
+        let (instant, now) = (Instant::now(), millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()));
+        let all = decided.addresses.iter().zip(standings).map(|(address, standing)| {
+            let key = (address.egress.clone(), address.address);
+            if let Some(before) = self.0.as_ref().and_then(|all| all.get(&key)) {
+                let step = match (&before.standing, &standing) {
+                    (same, _) if *same == standing => return (key, before.clone()),
+                    (AddressState::Waiting(..), AddressState::Taking(_)) => Some("release"),
+                    (AddressState::Taking(_), AddressState::Carried(_)) => Some("take"),
+                    _ => None,
+                };
+                if let Some(step) = step {
+                    gateway.moves.get_or_create(&[("step", step)]).observe((instant - before.instant).as_secs_f64());
+                }
+            }
+            // A new leader knows only when the ledger decided it.
+            (key, Since { standing, instant, time: if self.0.is_some() { now } else { address.at } })
+        });
+        let all: BTreeMap<_, _> = all.collect();
+        if self.0.as_ref() != Some(&all) {
+            let realised = all
+                .iter()
+                .map(|(key, it)| (key.clone(), Realisation { since: it.time, state: it.standing.realised(key.1) }));
+            gateway.view.publish(term, realised.collect());
+            self.0 = Some(all);
+        }
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// It is `None` before the first update.
+    pub fn describe(&self, sessions: &Sessions) -> Option<v1::DescribeResponse> {
+        let now = Instant::now();
+        let session = |(node, agent): (&Name, &Agent)| v1::NodeSession {
+            node: node.to_string(),
+            state: agent.state().map_or("none", SessionState::name).to_owned(),
+            lease_left_ms: if agent.is_leased() { millis(agent.lost_at - now) } else { 0 },
+            silent_ms: agent.heard.map(|heard| millis(now - heard)),
+            trouble: agent.trouble.clone(),
+        };
+        let address = |((egress, address), it): (&(Name, IpAddr), &Since)| {
+            let (node, why_not) = match it.standing.realised(*address) {
+                Realised::On(node) => (node.to_string(), String::new()),
+                Realised::Pending(why) | Realised::Blocked(why) => (String::new(), why),
+                Realised::Unplaced => Default::default(),
+            };
+            let carried = sessions.agents.get(&*node).and_then(|agent| agent.carried.get(address));
+            let (packets, bytes) = carried.map(|it| (it.packets, it.bytes)).unwrap_or_default();
+            let (egress, address) = (egress.to_string(), address.to_string());
+            v1::RealisedAddress { egress, address, node, why_not, since: timestamp(it.time), packets, bytes }
+        };
+        let addresses = self.0.as_ref()?.iter().map(address).collect();
+        Some(v1::DescribeResponse { enabled: true, sessions: sessions.agents.iter().map(session).collect(), addresses })
+    }
+}

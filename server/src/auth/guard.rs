@@ -1,0 +1,180 @@
+//! Refuses calls of those who may not make them.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use holdfast_api::tls::Identity;
+use holdfast_bridge::tokens::{NodeTokens, TokenUser, Tokens, Verdict};
+use tonic::Status;
+
+use super::bindings::Bindings;
+use super::caller::{Caller, Connected};
+use super::role::{Needs, Role, needs};
+
+/// How Kubernetes names the user that a Node is, before the name of the Node.
+const NODE: &str = "system:node:";
+
+/// What a client has shown of itself.
+struct Presented {
+    certificate: Option<Identity>,
+    token: Option<String>,
+    address: Option<SocketAddr>,
+}
+
+impl Presented {
+    fn by(request: &Request) -> Presented {
+        let connected = request.extensions().get::<Connected>().cloned();
+        let (certificate, address) = connected.map_or((None, None), |it| (it.certificate, it.address));
+        let header = request.headers().get("authorization").and_then(|value| value.to_str().ok());
+        let token = header.and_then(|value| value.strip_prefix("Bearer ")).map(str::to_owned);
+        Presented { certificate, token, address }
+    }
+}
+
+/// Who a client has proved to be.
+struct Proved {
+    identity: Identity,
+    role: Option<Role>,
+    node: Option<String>,
+    node_uid: Option<String>,
+}
+
+impl Proved {
+    fn of(user: TokenUser, role: Option<Role>) -> Proved {
+        let TokenUser { name, groups, node, node_uid } = user;
+        Proved { identity: Identity { user: name, groups }, role, node, node_uid }
+    }
+}
+
+/// Decides who may make a call.
+pub struct Guard {
+    /// The group that the certificates of replicas name. Where several groups of replicas have one authority, each needs
+    /// another.
+    pub replicas: String,
+    /// Who has which role. This may change at any time.
+    pub bindings: RwLock<Bindings>,
+    /// Finds out who a token names. `None`: only certificates count.
+    pub tokens: Option<Tokens>,
+    /// Checks tokens of the role `node` without the API server. `None`: they are checked like all others.
+    pub node_tokens: Option<NodeTokens>,
+}
+
+impl Guard {
+    /// Who makes a call, or why it is refused.
+    async fn admit(&self, path: &str, shown: Presented) -> Result<Option<Caller>, Status> {
+        let needed = needs(path);
+        if needed == Needs::Nothing {
+            return Ok(None);
+        }
+        let is_replica = shown.certificate.as_ref().is_some_and(|identity| identity.is_in(&self.replicas));
+        let Proved { identity, role: bound, node, node_uid } = match shown.certificate {
+            Some(identity) => {
+                let node = identity.user.strip_prefix(NODE).map(str::to_owned);
+                let role = self.role(&identity);
+                Proved { identity, role, node, node_uid: None }
+            }
+            // A Kubernetes API may put its users into groups of any name.
+            None if needed == Needs::Replica => return Err(Status::unauthenticated("a replica shows a certificate")),
+            None => self.by_token(shown.token.as_deref()).await?,
+        };
+        let (needed, role) = match needed {
+            Needs::RoleOrReplica(needed) if is_replica => (needed, Some(needed)),
+            Needs::Role(needed) | Needs::RoleOrReplica(needed) => (needed, bound),
+            Needs::Replica if !is_replica => {
+                let why = format!("{path} is for the group {}, and {} is not in it", self.replicas, identity.user);
+                return Err(Status::permission_denied(why));
+            }
+            Needs::Replica | Needs::Nothing => return Ok(None),
+        };
+        let Identity { user, groups } = identity;
+        let Some(role) = role else {
+            // Every tenant can have tokens made. They must not push out those of users who have a role.
+            if let Some((tokens, token)) = self.tokens.as_ref().zip(shown.token) {
+                tokens.forget(&token);
+            }
+            let groups = groups.join(", ");
+            return Err(Status::permission_denied(format!(
+                "{user} has no role, and neither have the groups [{groups}]"
+            )));
+        };
+        let caller = Caller { user: Some(user), role, node, node_uid, address: shown.address };
+        caller.must_be(needed, path)?;
+        Ok(Some(caller))
+    }
+
+    fn role(&self, identity: &Identity) -> Option<Role> {
+        self.bindings.read().unwrap_or_else(PoisonError::into_inner).role(identity)
+    }
+
+    /// Who a token names, and the Node of the Pod that it was made for.
+    async fn by_token(&self, token: Option<&str>) -> Result<Proved, Status> {
+        let (Some(token), Some(tokens)) = (token, &self.tokens) else {
+            let token = if self.tokens.is_some() { " or a token" } else { "" };
+            return Err(Status::unauthenticated(format!("this replica wants a client certificate{token}")));
+        };
+        let role_of = |user: &TokenUser| self.role(&Identity { user: user.name.clone(), groups: user.groups.clone() });
+        if let Some(node_tokens) = &self.node_tokens {
+            // Only the API server knows whether a token was revoked, so every higher role needs its answer.
+            match node_tokens.check(token, |user| role_of(user) == Some(Role::Node)) {
+                Verdict::Accepted(user) => return Ok(Proved::of(user, Some(Role::Node))),
+                Verdict::Refused(why) => return Err(Status::unauthenticated(why)),
+                Verdict::Unknown => {}
+            }
+        }
+        match tokens.user(token).await {
+            Ok(Some(user)) => {
+                let role = role_of(&user);
+                Ok(Proved::of(user, role))
+            }
+            Ok(None) => Err(Status::unauthenticated("the Kubernetes API does not accept the token")),
+            Err(why) => Err(Status::unavailable(format!("the Kubernetes API does not say who the token names: {why}"))),
+        }
+    }
+}
+
+/// Answers a call, or refuses it.
+pub async fn guard(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
+    let (path, shown) = (request.uri().path().to_owned(), Presented::by(&request));
+    match guard.admit(&path, shown).await {
+        Ok(caller) => {
+            if let Some(caller) = caller {
+                request.extensions_mut().insert(caller);
+            }
+            next.run(request).await
+        }
+        Err(refused) => refused.into_http(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_asks_about_itself_alone() {
+        let guard =
+            Guard { replicas: "replicas".to_owned(), bindings: RwLock::default(), tokens: None, node_tokens: None };
+        let caller = async |user: &str, group: &str| {
+            let certificate = Some(Identity { user: user.to_owned(), groups: vec![group.to_owned()] });
+            let shown = Presented { certificate, token: None, address: None };
+            let admitted = guard.admit("/holdfast.v1.Ledger/ListEgresses", shown).await;
+            admitted.expect("it has a role").expect("the call needs a role")
+        };
+        let may = |caller: &Caller, node: Option<&str>| caller.may_ask_about(node).is_ok();
+        let node = caller("system:node:n1", "holdfast:nodes").await;
+        assert_eq!([Some("n1"), Some("n2"), None].map(|of| may(&node, of)), [true, false, false]);
+        let unnamed = caller("agent", "holdfast:nodes").await;
+        assert_eq!([Some("n1"), None].map(|of| may(&unnamed, of)), [false, false]);
+        let viewer = caller("system:node:n1", "holdfast:viewers").await;
+        assert_eq!([Some("n2"), None].map(|of| may(&viewer, of)), [true, true]);
+        let shown = Presented {
+            certificate: Some(Identity { user: "n".into(), groups: vec!["holdfast:nodes".into()] }),
+            token: None,
+            address: None,
+        };
+        assert!(guard.admit("/holdfast.v1.Ledger/ListPools", shown).await.is_err());
+    }
+}

@@ -1,0 +1,228 @@
+//! The bridge beside a replica: finds the API server, and gives the bridge the ledger of this replica.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_bridge::key::Key;
+use holdfast_bridge::ledger::{Gap, Ledger, Outcomes, Unproposed};
+use holdfast_bridge::pods::PodView;
+use holdfast_bridge::report::Report;
+use holdfast_bridge::session::{self, Options, Unfit};
+use holdfast_bridge::tokens::{NodeTokens, Tokens};
+use holdfast_bridge::trace::Trace;
+use holdfast_raft::{Node, ProposeError, Traces};
+use holdfast_statemachine as statemachine;
+use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::store::Subject;
+use holdfast_statemachine::{Change, Command, Rejection, Revision, StoreError};
+use opentelemetry::KeyValue;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
+use tokio::task::JoinError;
+use tracing::warn;
+
+use crate::error::Error;
+use crate::grpc::{Gateway, GatewayOptions, Kubernetes};
+use crate::kubeconfig::Kubeconfig;
+
+/// How long one proposal may take.
+const PROPOSAL: Duration = Duration::from_secs(10);
+
+/// How many former holders of an address are read.
+const HOLDERS: usize = 8;
+
+/// The threads of a bridge. There are more than most machines have cores, because making the status of a large pool keeps
+/// a thread for a tenth of a second, and a lost Node must not wait for that. So the kernel shares the cores among them.
+const THREADS: usize = 8;
+
+/// The longest time for which none of these threads looks at the network and the timers.
+const UNATTENDED_MAX: Duration = Duration::from_millis(20);
+
+/// A bridge that is ready to run.
+pub struct Bridge {
+    threads: Threads,
+    client: kube::Client,
+    options: Options,
+    report: Arc<Report>,
+    pods: Arc<PodView>,
+    gateway: Option<Arc<Gateway>>,
+}
+
+impl Bridge {
+    /// A bridge to the API server of the current kubeconfig, or of the cluster in which this Pod runs.
+    pub async fn find(options: Options, gateway: Option<GatewayOptions>) -> Result<Bridge, Error> {
+        let (threads, client) = (Threads::start()?, Kubeconfig::default().client().await?);
+        let gateway = gateway.map(|options| Arc::new(Gateway::new(options)));
+        let options = Options { gateway: gateway.as_ref().map(|gateway| gateway.view.clone()), ..options };
+        Ok(Bridge { threads, client, options, report: Arc::default(), pods: Arc::default(), gateway })
+    }
+
+    /// What `holdfast status` shows of it.
+    pub fn status(&self) -> Kubernetes {
+        Kubernetes {
+            mode: self.options.mode,
+            report: self.report.clone(),
+            pods: self.pods.clone(),
+            gateway: self.gateway.clone(),
+        }
+    }
+
+    /// Who a token names, by the same API server.
+    pub fn tokens(&self) -> Tokens {
+        Tokens::new(self.client.clone())
+    }
+
+    /// Checks the tokens of Nodes with the keys of the same API server, which it keeps in a data directory.
+    pub fn node_tokens(&self, data_dir: &Path) -> NodeTokens {
+        NodeTokens::new(self.client.clone(), data_dir)
+    }
+
+    /// Works whenever this replica leads. Ends only if the API server lacks what the mode needs and the group has never
+    /// adopted what it says.
+    pub async fn run(self, node: Node) -> Unfit {
+        let Bridge { threads, client, options, report, pods, .. } = self;
+        match threads.run(Box::pin(session::run(Here(node), client, options, report, pods))).await {
+            Ok(unfit) => unfit,
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    }
+}
+
+/// Threads that the replica does not use. Whatever the bridge computes, it keeps no heartbeat and no client waiting.
+struct Threads(Option<Runtime>);
+
+impl Threads {
+    fn start() -> std::io::Result<Threads> {
+        let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("bridge").enable_all().build()?;
+        Ok(Threads(Some(runtime)))
+    }
+
+    /// Runs a future on these threads until it ends, or until they are dropped.
+    ///
+    /// In tokio 1.54 the thread that waited for the network runs the task that it wakes, and no other thread takes its
+    /// place meanwhile (`Builder::enable_eager_driver_handoff` would change that, and is unstable). One long computation
+    /// would thus hold up all watches, although the other threads are idle. An empty task from outside wakes one of them,
+    /// which then takes that place.
+    async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Result<T, JoinError> {
+        let runtime = self.0.as_ref().expect("only dropping takes it");
+        let mut running = runtime.spawn(future);
+        loop {
+            match tokio::time::timeout(UNATTENDED_MAX, &mut running).await {
+                Ok(ended) => return ended,
+                Err(_) => drop(runtime.spawn(async {})),
+            }
+        }
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        // Dropping a runtime waits for its threads, which must not happen on a thread of another one.
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// The traces of one entry, as the bridge sees them.
+#[derive(Debug)]
+struct OfEntry(Traces);
+
+impl Trace for OfEntry {
+    fn status_written(&self, object: &Key, took: Duration) {
+        self.0.record("write status", took, &KeyValue::new("holdfast.object", object.to_string()));
+    }
+}
+
+/// The ledger, by the replica in this process.
+#[derive(Clone)]
+struct Here(Node);
+
+impl Ledger for Here {
+    fn cluster(&self) -> Option<String> {
+        self.0.cluster().map(|cluster| cluster.to_string())
+    }
+
+    fn leads(&self) -> watch::Receiver<Option<u64>> {
+        self.0.leadership()
+    }
+
+    fn leads_now(&self, term: u64) -> bool {
+        self.0.leads_now() == Some(term)
+    }
+
+    async fn propose(&self, commands: Vec<Command>) -> Result<Outcomes, Unproposed> {
+        match self.0.propose_here(commands, Instant::now() + PROPOSAL).await {
+            Ok(proposed) => Ok(proposed.outcomes),
+            Err(ProposeError::NotLeader { .. } | ProposeError::NotReady { .. } | ProposeError::Stopping) => {
+                Err(Unproposed::NotLeader)
+            }
+            Err(error @ ProposeError::TooLarge { .. }) => Err(Unproposed::TooLarge(error.to_string())),
+            Err(error) => Err(Unproposed::Again(error.to_string())),
+        }
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&statemachine::Ledger) -> T) -> T {
+        self.0.read(read)
+    }
+
+    fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
+        self.0.preview(command)
+    }
+
+    fn revision(&self) -> watch::Receiver<Revision> {
+        self.0.subscribe()
+    }
+
+    fn trace(&self, index: u64) -> Option<Arc<dyn Trace>> {
+        Some(Arc::new(OfEntry(self.0.traces(index)?)))
+    }
+
+    fn held_before(&self, address: IpAddr) -> Option<Holder> {
+        let intervals = self.0.store().history_of_address(address, None, HOLDERS).unwrap_or_else(|error| {
+            warn!(%error, "cannot read the history of an address");
+            Vec::new()
+        });
+        let ended = intervals.into_iter().filter(|interval| interval.to.is_some());
+        ended.map(|interval| interval.subject).find_map(|subject| match subject {
+            Subject::Held { holder: Holder::Observed { .. }, .. } => None,
+            Subject::Held { holder, .. } => Some(holder),
+            _ => None,
+        })
+    }
+
+    fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {
+        self.0.store().changes(after, limit).map_err(|error| {
+            if !matches!(error, StoreError::TooOld { .. }) {
+                warn!(%error, "cannot read the changes: every object is reconciled again");
+            }
+            Gap { after }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    /// One task keeps its thread until another one has been woken. Timers stand in for the network, because one driver
+    /// serves both.
+    #[tokio::test]
+    async fn a_long_computation_holds_up_no_other_task() {
+        let both = async {
+            let (tell, told) = mpsc::channel();
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                tell.send(())
+            });
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            told.recv_timeout(Duration::from_secs(20))
+        };
+        let threads = Threads::start().expect("they start");
+        assert_eq!(threads.run(both).await.expect("it does not panic"), Ok(()));
+    }
+}

@@ -1,0 +1,665 @@
+//! The configuration of `holdfast serve`. Flags win over the environment, and both over the file.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use clap::{Args, ValueEnum};
+use holdfast_api::connection::{Connect, Hosts};
+use holdfast_api::tls::KeyPairFiles;
+use holdfast_bridge::session::Options;
+use holdfast_raft::NodeConfig;
+use holdfast_statemachine::row::Policy;
+use holdfast_statemachine::session::Liveness;
+use serde::Deserialize;
+
+use crate::archive;
+use crate::error::Error;
+use crate::grpc::{GatewayOptions, LEASE_MAX};
+use crate::logging;
+use crate::security::SecurityConfig;
+use crate::wire::{self, Wire};
+
+/// The default of `--listen`.
+const LISTEN: &str = "127.0.0.1:7601";
+/// The default of `--replica-organization`.
+const REPLICAS: &str = "holdfast:replicas";
+
+/// Flags, each also an environment variable and, by the same name, a key of the file.
+#[derive(Args, Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[command(after_help = "\
+Every option is also a key of the TOML file given by --config (data-dir = \"/var/lib/holdfast\").
+The environment wins over the file, and flags win over both.
+
+The first replica of --initial-members forms the group. It may be started again at any time. A replica
+whose directory is empty though its group was formed before takes no part until an operator adds it
+(holdfast member add NAME --address HOST:PORT) or puts it back (holdfast member replace NAME).")]
+pub struct Flags {
+    /// Read options from this TOML file
+    #[arg(long, env = "HOLDFAST_CONFIG", value_name = "FILE")]
+    #[serde(skip)]
+    config: Option<PathBuf>,
+    /// This replica's name, unique in the group
+    #[arg(long, env = "HOLDFAST_NAME")]
+    name: Option<String>,
+    /// The directory of this replica's data
+    #[arg(long, env = "HOLDFAST_DATA_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Where to listen, for clients and replicas [default: 127.0.0.1:7601]
+    #[arg(long, env = "HOLDFAST_LISTEN", value_name = "HOST:PORT")]
+    listen: Option<String>,
+    /// Where the other replicas reach this one [default: as --listen]
+    #[arg(long, env = "HOLDFAST_ADVERTISE", value_name = "HOST:PORT")]
+    advertise: Option<String>,
+    /// The replicas that form the group: NAME=HOST:PORT,... A replica that is not one of them waits to be added
+    #[arg(long, env = "HOLDFAST_INITIAL_MEMBERS", value_name = "NAME=HOST:PORT,...")]
+    initial_members: Option<String>,
+    /// Connect to these addresses in place of asking DNS for the names of replicas. TLS still checks the names
+    #[arg(long, env = "HOLDFAST_RESOLVE", value_name = "NAME=IP,...")]
+    resolve: Option<String>,
+    /// This replica's certificate in PEM form. Without one it accepts connections in plain text, and only on loopback
+    #[arg(long, env = "HOLDFAST_CERT_FILE", value_name = "FILE", help_heading = "Security")]
+    cert_file: Option<PathBuf>,
+    /// The private key of the certificate
+    #[arg(long, env = "HOLDFAST_KEY_FILE", value_name = "FILE", help_heading = "Security")]
+    key_file: Option<PathBuf>,
+    /// The certificates of the authorities whose replicas and clients are trusted
+    #[arg(long, env = "HOLDFAST_TRUSTED_CA_FILE", value_name = "FILE", help_heading = "Security")]
+    trusted_ca_file: Option<PathBuf>,
+    /// The organization that the certificates of this group's replicas name [default: holdfast:replicas]
+    #[arg(long, env = "HOLDFAST_REPLICA_ORGANIZATION", value_name = "NAME", help_heading = "Security")]
+    replica_organization: Option<String>,
+    /// Who is a viewer, operator or admin, in YAML [default: the organizations holdfast:viewers, and so on]
+    #[arg(long, env = "HOLDFAST_ROLES_FILE", value_name = "FILE", help_heading = "Security")]
+    roles_file: Option<PathBuf>,
+    /// Accept connections in plain text from other machines. Whoever reaches the port may then do everything
+    #[arg(long, env = "HOLDFAST_PLAINTEXT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", help_heading = "Security")]
+    plaintext: Option<bool>,
+    /// Replicas form a group only with those that have the same token
+    #[arg(long, env = "HOLDFAST_CLUSTER_TOKEN", hide_env_values = true, value_name = "TOKEN")]
+    cluster_token: Option<String>,
+    /// How Egress addresses are placed: sticky, spread or consistent-hash. Counts when the group is formed; later use
+    /// `holdfast settings set`
+    #[arg(long, env = "HOLDFAST_POLICY")]
+    policy: Option<String>,
+    /// Egress addresses that a Node without an annotation may carry. Counts when the group is formed
+    #[arg(long, env = "HOLDFAST_DEFAULT_CAPACITY", value_name = "0..255")]
+    default_capacity: Option<u32>,
+    /// The form of the log [default: text]
+    #[arg(long, env = "HOLDFAST_LOG_FORMAT", value_enum)]
+    log_format: Option<logging::Format>,
+    /// Where to serve /metrics, /livez and /readyz?verbose over HTTP [default: nowhere]
+    #[arg(long, env = "HOLDFAST_METRICS_LISTEN", value_name = "HOST:PORT")]
+    metrics_listen: Option<String>,
+    /// Send traces to this collector, by OTLP over gRPC in plain text [default: no traces]
+    #[arg(long, env = "HOLDFAST_OTLP_ENDPOINT", value_name = "HOST:PORT")]
+    otlp_endpoint: Option<String>,
+    /// Follow the Kubernetes API, without or beside Antrea [default mode: standalone]
+    #[arg(
+        long,
+        env = "HOLDFAST_KUBERNETES",
+        value_enum,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "standalone",
+        help_heading = "Kubernetes"
+    )]
+    kubernetes: Option<Mode>,
+    /// How long a Node may be not ready before it counts as gone [default: 0s]
+    #[arg(long, env = "HOLDFAST_NODE_GRACE", value_name = "DURATION", help_heading = "Kubernetes")]
+    node_grace: Option<String>,
+    /// How long a Node that returns must be ready before it carries addresses again [default: 0s]
+    #[arg(long, env = "HOLDFAST_NODE_STABLE", value_name = "DURATION", help_heading = "Kubernetes")]
+    node_stable: Option<String>,
+    /// Bytes of status written to the Kubernetes API in a second, 64KiB to 1GiB. What a Pod waits for does not wait for
+    /// this [default: 512KiB]
+    #[arg(long, env = "HOLDFAST_STATUS_RATE", value_name = "SIZE", help_heading = "Kubernetes")]
+    status_rate: Option<ByteSize>,
+    /// A Namespace that makes StatefulSets in a loop waits for their addresses to be written into status
+    #[arg(long, env = "HOLDFAST_PACE_TENANTS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", help_heading = "Kubernetes")]
+    pace_tenants: Option<bool>,
+    /// How often the leader checks that the Kubernetes API still fits the mode, and looks for Warnings to repeat, 1s to
+    /// 1m [default: 1m]
+    #[arg(long, env = "HOLDFAST_RECHECK_PERIOD", value_name = "DURATION", help_heading = "Kubernetes")]
+    recheck_period: Option<String>,
+    /// Let the agents of Nodes carry Egress addresses and their traffic [default: off]
+    #[arg(long, env = "HOLDFAST_EGRESS_GATEWAY", value_enum, value_name = "SETTING", help_heading = "Egress gateway")]
+    egress_gateway: Option<Gateway>,
+    /// How long a Node carries its addresses after a heartbeat. It must outlast two elections [default: 3s]
+    #[arg(long, env = "HOLDFAST_EGRESS_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
+    egress_lease: Option<String>,
+    /// If this share of the agents falls silent at once, and at least two, their placements stay [default: 50]
+    #[arg(long, env = "HOLDFAST_EGRESS_VANISH_SHARE", value_name = "PERCENT", help_heading = "Egress gateway")]
+    egress_vanish_share: Option<usize>,
+    /// What is logged: error, warn, info, debug, trace, or directives [default: info,openraft=off]
+    #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL")]
+    log_level: Option<String>,
+    /// Commands in one entry of the log [default: 256]
+    #[arg(long, env = "HOLDFAST_ENTRY_COMMANDS", value_name = "COUNT", help_heading = "Bounds")]
+    entry_commands: Option<usize>,
+    /// Bytes in one entry of the log [default: 1MiB]
+    #[arg(long, env = "HOLDFAST_ENTRY_BYTES", value_name = "SIZE", help_heading = "Bounds")]
+    entry_bytes: Option<ByteSize>,
+    /// Commands that may wait for an entry; more are refused [default: 16384]
+    #[arg(long, env = "HOLDFAST_WAITING_COMMANDS", value_name = "COUNT", help_heading = "Bounds")]
+    waiting_commands: Option<usize>,
+    /// Bytes of commands that may wait for an entry; more are refused [default: 16MiB]
+    #[arg(long, env = "HOLDFAST_WAITING_BYTES", value_name = "SIZE", help_heading = "Bounds")]
+    waiting_bytes: Option<ByteSize>,
+    /// Take a snapshot after so many entries [default: 100000]
+    #[arg(long, env = "HOLDFAST_SNAPSHOT_ENTRIES", value_name = "COUNT", help_heading = "Bounds")]
+    snapshot_entries: Option<u64>,
+    /// Take a snapshot after so many bytes of log [default: 64MiB]
+    #[arg(long, env = "HOLDFAST_SNAPSHOT_LOG_BYTES", value_name = "SIZE", help_heading = "Bounds")]
+    snapshot_log_bytes: Option<ByteSize>,
+    /// Entries kept in the log behind a snapshot, for replicas that lag a little [default: 1000]
+    #[arg(long, env = "HOLDFAST_SNAPSHOT_KEEP_ENTRIES", value_name = "COUNT", help_heading = "Bounds")]
+    snapshot_keep_entries: Option<u64>,
+    /// While fewer than a quorum of replicas have this much free disk, only commands that end something or report
+    /// on Nodes are accepted [default: 256MiB]
+    #[arg(long, env = "HOLDFAST_DISK_WATERMARK", value_name = "SIZE", help_heading = "Bounds")]
+    disk_watermark: Option<ByteSize>,
+    /// The time between heartbeats. It should be longer than a round trip between the replicas [default: 200ms]
+    #[arg(long, env = "HOLDFAST_HEARTBEAT", value_name = "DURATION", help_heading = "Clocks")]
+    heartbeat: Option<String>,
+    /// The shortest silence after which a replica stands for election [default: 1s]
+    #[arg(long, env = "HOLDFAST_ELECTION_MIN", value_name = "DURATION", help_heading = "Clocks")]
+    election_min: Option<String>,
+    /// The longest silence after which a replica stands for election [default: 1400ms]
+    #[arg(long, env = "HOLDFAST_ELECTION_MAX", value_name = "DURATION", help_heading = "Clocks")]
+    election_max: Option<String>,
+    /// How often the ledger's files are read back and compared with what was written [default: 60m]
+    #[arg(long, env = "HOLDFAST_FILE_CHECK", value_name = "DURATION", help_heading = "Clocks")]
+    file_check: Option<String>,
+    /// How often the ledger's invariants are checked, and the leader compares the rows of all members [default: 60m]
+    #[arg(long, env = "HOLDFAST_ROW_CHECK", value_name = "DURATION", help_heading = "Clocks")]
+    row_check: Option<String>,
+    /// The leader copies every snapshot to this directory, or to `s3://BUCKET/PREFIX` [default: nowhere]
+    #[arg(long, env = "HOLDFAST_ARCHIVE", value_name = "LOCATION", help_heading = "Archive")]
+    archive: Option<String>,
+    /// It also copies the new entries of the log every second
+    #[arg(long, env = "HOLDFAST_ARCHIVE_LOG", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", help_heading = "Archive")]
+    archive_log: Option<bool>,
+    /// Take a snapshot when the archive's newest one is this old [default: 60m]
+    #[arg(long, env = "HOLDFAST_ARCHIVE_PERIOD", value_name = "DURATION", help_heading = "Archive")]
+    archive_period: Option<String>,
+    /// Snapshots that stay in the archive [default: 24]
+    #[arg(long, env = "HOLDFAST_ARCHIVE_KEEP", value_name = "COUNT", help_heading = "Archive")]
+    archive_keep: Option<usize>,
+}
+
+/// Who else writes pools and Egresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mode {
+    /// This group alone writes pools and Egresses
+    Standalone,
+    /// Antrea writes pools and Egresses; this group writes reservations
+    Antrea,
+}
+
+impl From<Mode> for holdfast_bridge::session::Mode {
+    fn from(mode: Mode) -> Self {
+        match mode {
+            Mode::Standalone => holdfast_bridge::session::Mode::Standalone,
+            Mode::Antrea => holdfast_bridge::session::Mode::Antrea,
+        }
+    }
+}
+
+/// Which Nodes carry Egress addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+enum Gateway {
+    /// Placements are only decided
+    Off,
+    /// Every Node whose agent has a session carries, whatever its kubelet says
+    On,
+    /// A Node also has to be ready
+    ReadyNodes,
+}
+
+/// Settings that flags give to a group when it is formed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Seed {
+    /// How Egress addresses are placed.
+    pub policy: Option<Policy>,
+    /// Egress addresses that a Node may carry if it does not say.
+    pub default_capacity: Option<u32>,
+}
+
+/// The checked configuration of a replica.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The replica.
+    pub node: NodeConfig,
+    /// Where it listens.
+    pub listen: String,
+    /// Settings at formation.
+    pub seed: Seed,
+    /// The form of the log.
+    pub log_format: logging::Format,
+    /// What is logged.
+    pub log_level: String,
+    /// The bridge to the Kubernetes API, if there is to be one.
+    pub kubernetes: Option<Options>,
+    /// The Egress gateway, if there is to be one.
+    pub gateway: Option<GatewayOptions>,
+    /// Where metrics and health are served over HTTP, if anywhere.
+    pub metrics_listen: Option<String>,
+    /// Where traces are sent, if anywhere.
+    pub otlp_endpoint: Option<String>,
+    /// TLS and roles. `None`: plain text.
+    pub security: Option<SecurityConfig>,
+    /// The archive, if there is to be one.
+    pub archive: Option<archive::Options>,
+}
+
+impl Config {
+    /// Reads the file, if one is named, puts environment and flags over it, and checks every value.
+    pub fn load(flags: Flags) -> Result<Config, Error> {
+        let file = match &flags.config {
+            Some(path) => read_file(path)?,
+            None => Flags::default(),
+        };
+        flags.over(file).check()
+    }
+}
+
+fn read_file(path: &Path) -> Result<Flags, Error> {
+    let text =
+        std::fs::read_to_string(path).map_err(|error| Error::Config(format!("config: {}: {error}", path.display())))?;
+    toml::from_str(&text).map_err(|error| Error::Config(format!("config: {}: {error}", path.display())))
+}
+
+fn refuse(key: &str, value: impl Display, allowed: &str) -> Error {
+    Error::Config(format!("{key}: {value} is not allowed: {allowed} ({})", places(key)))
+}
+
+fn missing(key: &str, why: &str) -> Error {
+    Error::Config(format!("{key}: missing: {why} ({})", places(key)))
+}
+
+/// Where a value can be given.
+fn places(key: &str) -> String {
+    format!("--{key}, HOLDFAST_{}, or {key} in the file", key.replace('-', "_").to_uppercase())
+}
+
+fn required<T>(key: &str, value: Option<T>) -> Result<T, Error> {
+    value.ok_or_else(|| missing(key, "it is required"))
+}
+
+/// `host:port`, both there.
+fn address(key: &str, text: String) -> Result<String, Error> {
+    wire::host_and_port("", text).map_err(|invalid| refuse(key, format!("{:?}", invalid.value), &invalid.allowed))
+}
+
+fn duration(key: &str, text: Option<String>, default: Duration) -> Result<Duration, Error> {
+    let Some(text) = text else { return Ok(default) };
+    let millis = holdfast_bridge::translate::duration::parse(&text).filter(|millis| *millis > 0);
+    let allowed = "an integer and ms, s or m, such as 500ms or 2s";
+    millis.map(Duration::from_millis).ok_or_else(|| refuse(key, format!("{text:?}"), allowed))
+}
+
+/// As a duration, but zero is allowed, and the default.
+fn span(key: &str, text: Option<&str>) -> Result<Duration, Error> {
+    let Some(text) = text else { return Ok(Duration::ZERO) };
+    let millis = holdfast_bridge::translate::duration::parse(text);
+    let allowed = "an integer and ms, s or m, such as 0s or 30s";
+    millis.map(Duration::from_millis).ok_or_else(|| refuse(key, format!("{text:?}"), allowed))
+}
+
+impl Flags {
+    /// What is not given here is taken from the file.
+    fn over(self, file: Flags) -> Flags {
+        macro_rules! first {
+            ($($field:ident)*) => { Flags { config: self.config, $($field: self.$field.or(file.$field)),* } };
+        }
+        first! {
+            name data_dir listen advertise initial_members resolve cluster_token policy default_capacity
+            cert_file key_file trusted_ca_file replica_organization roles_file plaintext
+            log_format log_level metrics_listen kubernetes node_grace node_stable status_rate pace_tenants
+            recheck_period egress_gateway egress_lease egress_vanish_share
+            entry_commands entry_bytes waiting_commands waiting_bytes
+            snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
+            row_check archive archive_log archive_period archive_keep
+            heartbeat election_min election_max file_check otlp_endpoint
+        }
+    }
+
+    fn check(self) -> Result<Config, Error> {
+        let name = required("name", self.name.clone())?;
+        let data_dir = required("data-dir", self.data_dir.clone())?;
+        let listen = address("listen", self.listen.clone().unwrap_or_else(|| LISTEN.to_owned()))?;
+        let advertise = match self.advertise.clone() {
+            Some(advertise) => address("advertise", advertise)?,
+            None if is_unspecified(&listen) => {
+                return Err(missing("advertise", "--listen names no host at which other replicas reach this one"));
+            }
+            None => listen.clone(),
+        };
+        if let Some(capacity) = self.default_capacity
+            && capacity > 255
+        {
+            return Err(refuse("default-capacity", capacity, "0 to 255"));
+        }
+        let mut node = NodeConfig::new(name, data_dir, advertise);
+        node.initial_members = self.members()?;
+        node.connect = Connect::resolving(self.hosts()?);
+        let policy = self.policy.clone().map(Policy::from_message).transpose();
+        let policy = policy.map_err(|invalid| refuse("policy", format!("{:?}", invalid.value), &invalid.allowed))?;
+        let seed = Seed { policy, default_capacity: self.default_capacity };
+        let log_format = self.log_format.unwrap_or_default();
+        let log_level = self.log_level.clone().unwrap_or_else(|| "info,openraft=off".to_owned());
+        let metrics_listen = self.metrics_listen.clone().map(|at| address("metrics-listen", at)).transpose()?;
+        let otlp_endpoint = self.otlp_endpoint.clone().map(|at| address("otlp-endpoint", at)).transpose()?;
+        let kubernetes = self.bridge()?;
+        let security = self.security(&listen)?;
+        let archive = self.archive()?;
+        self.clone().bounds(&mut node)?;
+        let gateway = self.gateway(&node)?;
+        Ok(Config {
+            node,
+            listen,
+            seed,
+            log_format,
+            log_level,
+            kubernetes,
+            gateway,
+            metrics_listen,
+            otlp_endpoint,
+            security,
+            archive,
+        })
+    }
+
+    fn security(&self, listen: &str) -> Result<Option<SecurityConfig>, Error> {
+        let files =
+            [("cert-file", &self.cert_file), ("key-file", &self.key_file), ("trusted-ca-file", &self.trusted_ca_file)];
+        if let [(_, Some(certificate)), (_, Some(key)), (_, Some(authorities))] = files {
+            let replicas = self.replica_organization.clone().unwrap_or_else(|| REPLICAS.to_owned());
+            if replicas.is_empty() {
+                return Err(refuse("replica-organization", "an empty name", "the name of an organization"));
+            }
+            return Ok(Some(SecurityConfig {
+                own: KeyPairFiles { certificate: certificate.clone(), key: key.clone() },
+                authorities: authorities.clone(),
+                replicas,
+                roles: self.roles_file.clone(),
+            }));
+        }
+        if let Some((key, _)) = files.iter().find(|(_, file)| file.is_none())
+            && files.iter().any(|(_, file)| file.is_some())
+        {
+            return Err(missing(key, "TLS needs a certificate, its key and the trusted authorities"));
+        }
+        for (key, is_given) in
+            [("roles-file", self.roles_file.is_some()), ("replica-organization", self.replica_organization.is_some())]
+        {
+            if is_given {
+                return Err(missing("cert-file", &format!("{key} counts only with TLS")));
+            }
+        }
+        if !is_loopback(listen) && self.plaintext != Some(true) {
+            let why = format!("{listen} can be reached from other machines, so it needs TLS, or --plaintext");
+            return Err(missing("cert-file", &why));
+        }
+        Ok(None)
+    }
+
+    fn bridge(&self) -> Result<Option<Options>, Error> {
+        let node_grace = span("node-grace", self.node_grace.as_deref())?;
+        let node_stable = span("node-stable", self.node_stable.as_deref())?;
+        let status_rate = self.status_rate.map_or(Options::default().status_rate, |rate| rate.0);
+        if !Options::STATUS_RATES.contains(&status_rate) {
+            return Err(refuse("status-rate", format!("{status_rate} bytes"), "64KiB to 1GiB"));
+        }
+        let recheck_period =
+            duration("recheck-period", self.recheck_period.clone(), Options::default().recheck_period)?;
+        if !Options::RECHECK_PERIODS.contains(&recheck_period) {
+            return Err(refuse("recheck-period", format!("{recheck_period:?}"), "1s to 1m"));
+        }
+        let given = [
+            ("node-grace", self.node_grace.as_ref().map(|given| format!("{given:?}"))),
+            ("node-stable", self.node_stable.as_ref().map(|given| format!("{given:?}"))),
+            ("status-rate", self.status_rate.map(|given| given.to_string())),
+            ("pace-tenants", self.pace_tenants.map(|given| given.to_string())),
+            ("recheck-period", self.recheck_period.as_ref().map(|given| format!("{given:?}"))),
+        ];
+        for (key, given) in given {
+            if self.kubernetes.is_none()
+                && let Some(given) = given
+            {
+                return Err(refuse(key, given, "only with --kubernetes"));
+            }
+        }
+        Ok(self.kubernetes.map(|mode| Options {
+            mode: mode.into(),
+            node_grace,
+            node_stable,
+            status_rate,
+            pace_tenants: self.pace_tenants.unwrap_or(false),
+            recheck_period,
+            gateway: None,
+        }))
+    }
+
+    fn archive(&self) -> Result<Option<archive::Options>, Error> {
+        let log = self.archive_log.unwrap_or(false);
+        let Some(text) = &self.archive else {
+            let is_meant = log || self.archive_period.is_some() || self.archive_keep.is_some();
+            return if is_meant {
+                Err(missing("archive", "the other options of an archive need it"))
+            } else {
+                Ok(None)
+            };
+        };
+        let location = text.parse::<archive::Location>();
+        let location = location.map_err(|allowed| refuse("archive", format!("{text:?}"), &allowed))?;
+        let period = duration("archive-period", self.archive_period.clone(), Duration::from_hours(1))?;
+        let keep = self.archive_keep.unwrap_or(24);
+        if keep == 0 {
+            return Err(refuse("archive-keep", keep, "at least 1"));
+        }
+        Ok(Some(archive::Options { location, log, period, keep }))
+    }
+
+    fn gateway(&self, node: &NodeConfig) -> Result<Option<GatewayOptions>, Error> {
+        let (setting, liveness) = match self.egress_gateway {
+            Some(Gateway::On) => ("on", Liveness::Session),
+            Some(Gateway::ReadyNodes) => ("ready-nodes", Liveness::Both),
+            None if self.egress_lease.is_some() || self.egress_vanish_share.is_some() => {
+                return Err(missing("egress-gateway", "egress-lease and egress-vanish-share count only with it"));
+            }
+            Some(Gateway::Off) | None => return Ok(None),
+        };
+        match self.kubernetes {
+            Some(Mode::Standalone) => {}
+            Some(Mode::Antrea) => {
+                return Err(refuse(
+                    "egress-gateway",
+                    setting,
+                    "off, because in mode antrea Antrea's agents carry Egresses",
+                ));
+            }
+            None => return Err(refuse("egress-gateway", setting, "only with --kubernetes")),
+        }
+        let lease = duration("egress-lease", self.egress_lease.clone(), Duration::from_secs(3))?;
+        // An election takes a moment after its timeout. A lease must also outlast some heartbeats of the agent.
+        let shortest = ((node.timings.election_max + Duration::from_millis(100)) * 2).max(Duration::from_secs(2));
+        if !(shortest..=LEASE_MAX).contains(&lease) {
+            let allowed = format!(
+                "{}ms to 10m with this election-max, so that a leader's death drops no address",
+                shortest.as_millis()
+            );
+            return Err(refuse("egress-lease", format!("{lease:?}"), &allowed));
+        }
+        let vanish_share = self.egress_vanish_share.unwrap_or(50);
+        if !(1..=100).contains(&vanish_share) {
+            return Err(refuse("egress-vanish-share", vanish_share, "1 to 100"));
+        }
+        Ok(Some(GatewayOptions { liveness, lease, election: node.timings.election_min, vanish_share }))
+    }
+
+    fn members(&self) -> Result<Vec<(String, String)>, Error> {
+        let text = self.initial_members.as_deref().unwrap_or_default();
+        let member = |item: &str| {
+            let refused = || refuse("initial-members", format!("{item:?}"), "NAME=HOST:PORT, comma-separated");
+            let (name, at) = item.split_once('=').ok_or_else(refused)?;
+            let (name, at) = (name.trim(), at.trim());
+            if name.is_empty() {
+                return Err(refused());
+            }
+            Ok((name.to_owned(), address("initial-members", at.to_owned())?))
+        };
+        text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(member).collect()
+    }
+
+    fn hosts(&self) -> Result<Hosts, Error> {
+        let hosts = self.resolve.as_deref().unwrap_or_default().parse::<Hosts>();
+        hosts.map_err(|why| Error::Config(format!("resolve: {why} ({})", places("resolve"))))
+    }
+
+    fn bounds(self, node: &mut NodeConfig) -> Result<(), Error> {
+        node.cluster_token = self.cluster_token.unwrap_or_default();
+        let limits = &mut node.limits;
+        limits.entry_commands = self.entry_commands.unwrap_or(limits.entry_commands);
+        limits.entry_bytes = bytes(self.entry_bytes, limits.entry_bytes);
+        limits.waiting_commands = self.waiting_commands.unwrap_or(limits.waiting_commands);
+        limits.waiting_bytes = bytes(self.waiting_bytes, limits.waiting_bytes);
+        let snapshots = &mut node.snapshots;
+        snapshots.entries = self.snapshot_entries.unwrap_or(snapshots.entries);
+        snapshots.log_bytes = self.snapshot_log_bytes.map_or(snapshots.log_bytes, |size| size.0);
+        snapshots.keep_entries = self.snapshot_keep_entries.unwrap_or(snapshots.keep_entries);
+        node.disk_watermark = self.disk_watermark.map_or(node.disk_watermark, |size| size.0);
+        let timings = &mut node.timings;
+        timings.heartbeat = duration("heartbeat", self.heartbeat, timings.heartbeat)?;
+        timings.election_min = duration("election-min", self.election_min, timings.election_min)?;
+        timings.election_max = duration("election-max", self.election_max, timings.election_max)?;
+        timings.file_check = duration("file-check", self.file_check, timings.file_check)?;
+        timings.row_check = duration("row-check", self.row_check, timings.row_check)?;
+        node.validate().map_err(|error| match error {
+            holdfast_raft::Error::Config { key, why } => Error::Config(format!("{}: {why}", key.replace('_', "-"))),
+            error => Error::Config(error.to_string()),
+        })
+    }
+}
+
+fn bytes(size: Option<ByteSize>, default: usize) -> usize {
+    size.map_or(default, |size| usize::try_from(size.0).unwrap_or(usize::MAX))
+}
+
+fn host(listen: &str) -> &str {
+    let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+fn is_unspecified(listen: &str) -> bool {
+    host(listen).parse::<std::net::IpAddr>().is_ok_and(|address| address.is_unspecified())
+}
+
+/// Whether only this machine reaches an address.
+pub fn is_loopback(listen: &str) -> bool {
+    let host = host(listen);
+    host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn minimal() -> Flags {
+        Flags { name: Some("a".into()), data_dir: Some("/data".into()), ..Flags::default() }
+    }
+
+    fn refusal(flags: Flags) -> String {
+        let failure = flags.check().expect_err("must be refused");
+        assert!(matches!(failure, Error::Config(_)), "{failure}");
+        failure.to_string()
+    }
+
+    #[test]
+    fn flags_win_over_the_file() {
+        let file: Flags = toml::from_str(
+            "name = \"file\"\ndata-dir = \"/file\"\npolicy = \"spread\"\nentry-commands = 7\nheartbeat = \"250ms\"\n\
+             disk-watermark = \"8MiB\"\nsnapshot-log-bytes = 16777216",
+        )
+        .expect("reads");
+        let flags = Flags { name: Some("flag".into()), ..Flags::default() };
+        let config = flags.over(file).check().expect("is right");
+        assert_eq!((config.node.name.as_str(), config.node.data_dir.to_str()), ("flag", Some("/file")));
+        assert_eq!((config.node.limits.entry_commands, config.node.timings.heartbeat.as_millis()), (7, 250));
+        assert_eq!((config.seed.policy, config.listen.as_str()), (Some(Policy::Spread), LISTEN));
+        assert_eq!((config.node.disk_watermark, config.node.snapshots.log_bytes), (8 << 20, 16 << 20));
+    }
+
+    #[test]
+    fn a_value_that_is_not_allowed_is_named_by_its_key() {
+        assert!(
+            refusal(Flags { name: None, ..minimal() })
+                .starts_with("name: missing: it is required (--name, HOLDFAST_NAME, ")
+        );
+        let with = |change: fn(&mut Flags)| {
+            let mut flags = minimal();
+            change(&mut flags);
+            refusal(flags)
+        };
+        for (text, key) in [
+            (with(|flags| flags.listen = Some("here".into())), "listen: \"here\""),
+            (with(|flags| flags.listen = Some("0.0.0.0:1".into())), "advertise: missing: "),
+            (with(|flags| flags.default_capacity = Some(256)), "default-capacity: 256"),
+            (with(|flags| flags.policy = Some("random".into())), "policy: \"random\""),
+            (with(|flags| flags.initial_members = Some("a=x:1,b".into())), "initial-members: \"b\""),
+            (with(|flags| flags.resolve = Some("a=b".into())), "resolve: \"a=b\" is not allowed"),
+            (with(|flags| flags.archive = Some("gs://b".into())), "archive: \"gs://b\""),
+            (with(|flags| flags.archive_log = Some(true)), "archive: missing"),
+            (with(|flags| flags.heartbeat = Some("soon".into())), "heartbeat: \"soon\""),
+            (with(|flags| flags.status_rate = Some(ByteSize::kib(63))), "status-rate: 64512 bytes"),
+            (with(|flags| flags.status_rate = Some(ByteSize::gib(2))), "status-rate: 2147483648 bytes"),
+            (with(|flags| flags.recheck_period = Some("2m".into())), "recheck-period: 120s"),
+            (
+                with(|flags| flags.status_rate = Some(ByteSize::mib(1))),
+                "status-rate: 1.0 MiB is not allowed: only with",
+            ),
+            (with(|flags| flags.pace_tenants = Some(true)), "pace-tenants: true is not allowed: only with"),
+            (with(|flags| flags.listen = Some("10.0.0.1:1".into())), "cert-file: missing: 10.0.0.1:1 can be reached"),
+            (with(|flags| flags.key_file = Some("k".into())), "cert-file: missing: TLS needs"),
+            (with(|flags| flags.cert_file = Some("c".into())), "key-file: missing: TLS needs"),
+            (with(|flags| flags.roles_file = Some("r".into())), "cert-file: missing: roles-file counts only"),
+            (with(|flags| flags.election_min = Some("1ms".into())), "timings.election-min: "),
+            (with(|flags| flags.election_max = Some("1100ms".into())), "timings.election-max: "),
+        ] {
+            assert!(text.starts_with(key), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_size_is_written_in_bytes_or_with_its_unit() {
+        #[derive(Debug, clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            flags: Flags,
+        }
+        let watermark = |text: &str| {
+            let line = ["serve", "--disk-watermark", text];
+            <Line as clap::Parser>::try_parse_from(line).ok().and_then(|line| line.flags.disk_watermark)
+        };
+        for text in ["8MiB", "8Mi", "8388608"] {
+            assert_eq!(watermark(text), Some(ByteSize::mib(8)), "{text}");
+        }
+        for text in ["", "MiB", "8 litres", "-1"] {
+            assert_eq!(watermark(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_the_file_may_not_have_is_named() {
+        let error = toml::from_str::<Flags>("data_dir = \"x\"").expect_err("must be refused").to_string();
+        assert!(error.contains("data_dir") && error.contains("data-dir"), "{error}");
+    }
+}

@@ -1,0 +1,64 @@
+//! When the leader has last heard of each agent.
+//!
+//! To the ledger a machine with a copy of a Node's disk looks like that Node after a restart. Only the heartbeats of the
+//! first one tell them apart.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::attachment::PutAgent;
+
+/// An agent that is silent for this long, which is three heartbeats, gives way to another.
+pub const SILENCE: Duration = Duration::from_secs(10);
+
+/// The heartbeats of the present term.
+#[derive(Default)]
+pub struct LastSeen(Mutex<Option<Term>>);
+
+struct Term {
+    number: u64,
+    /// Every recorded agent counts as heard at this time, because it may have spoken to the former leader.
+    began: Instant,
+    /// The boot and the time of the last heartbeat of each Node.
+    last: HashMap<Name, (Name, Instant)>,
+}
+
+impl LastSeen {
+    /// Notes a heartbeat. Returns `false` instead if another agent of the Node may live. `is_recorded` says whether the
+    /// Node's recorded agent has this boot, and is `None` if the Node has none.
+    pub fn hear(&self, number: u64, agent: &PutAgent, is_recorded: Option<bool>, now: Instant) -> bool {
+        let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        term.take_if(|term| term.number != number);
+        let term = term.get_or_insert_with(|| Term { number, began: now, last: HashMap::new() });
+        if is_recorded != Some(true) {
+            let is_recent = |at: Instant| now.saturating_duration_since(at) < SILENCE;
+            term.last.retain(|_, (_, at)| is_recent(*at));
+            let is_taken = term.last.get(&agent.node).is_some_and(|(boot, _)| *boot != agent.boot);
+            if is_taken || (is_recorded.is_some() && is_recent(term.began)) {
+                return false;
+            }
+        }
+        term.last.insert(agent.node.clone(), (agent.boot.clone(), now));
+        true
+    }
+}
+
+#[test]
+fn another_boot_waits_until_the_recorded_one_is_silent() {
+    let (heard, start) = (LastSeen::default(), Instant::now());
+    for (second, term, boot, is_recorded, expected) in [
+        (0, 1, "a", None, true),
+        (0, 1, "b", None, false),
+        (20, 1, "a", Some(true), true),
+        (29, 1, "b", Some(false), false),
+        (30, 1, "b", Some(false), true),
+        (60, 2, "c", Some(false), false),
+        (70, 2, "c", Some(false), true),
+    ] {
+        let agent = PutAgent { node: "n".into(), machine: "m".into(), boot: boot.into() };
+        let now = start + Duration::from_secs(second);
+        assert_eq!(heard.hear(term, &agent, is_recorded, now), expected, "{boot} at {second} s");
+    }
+}

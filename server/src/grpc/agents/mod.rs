@@ -1,0 +1,306 @@
+//! The service that the agents of Nodes call. Only the leader answers, because only it knows the Pods.
+
+mod last_seen;
+mod messages;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+use holdfast_api::v1::agent_server::Agent;
+use holdfast_bridge::pods::{PodView, Unserved, runtime_uid};
+use holdfast_bridge::translate::annotations;
+use holdfast_raft::Node;
+use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
+use holdfast_statemachine::{Action, Command, Mode, Name, Rejection, Source, Waiting};
+use tokio::time::timeout_at;
+use tonic::{Request, Response, Status};
+
+use super::deadline::deadline;
+use super::kubernetes::Kubernetes;
+use super::status::{self, invalid, refused, unavailable};
+use crate::auth::{Audit, Caller, Role};
+use crate::wire::Invalid;
+use last_seen::LastSeen;
+
+/// How long one Attach waits for what is on its way. The agent asks again, and so notices a leader that hangs.
+const ROUND: Duration = Duration::from_secs(2);
+/// The most attachments of one Detach, which is one entry.
+const DETACH_MAX: usize = 64;
+
+/// `holdfast.v1.Agent`.
+pub struct AgentService {
+    node: Node,
+    kubernetes: Option<Kubernetes>,
+    heard: LastSeen,
+}
+
+/// A call of an agent that may speak for its Node, to the leader.
+struct Call {
+    caller: Caller,
+    agent: PutAgent,
+    term: u64,
+    deadline: Instant,
+    pods: Arc<PodView>,
+}
+
+impl Call {
+    /// The bridge frees what a Pod holds when the Pod ends, and may do that only for its own source.
+    fn command(&self, action: Action) -> Command {
+        Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
+    }
+}
+
+/// Why an Attach has no addresses.
+enum Unattached {
+    /// Something is on its way, so the agent asks again.
+    NotYet(String),
+    Failed(Status),
+}
+
+impl From<Status> for Unattached {
+    fn from(status: Status) -> Unattached {
+        Unattached::Failed(status)
+    }
+}
+
+impl From<Unserved> for Unattached {
+    fn from(unserved: Unserved) -> Unattached {
+        match unserved {
+            Unserved::NotYet(why) => Unattached::NotYet(why),
+            Unserved::Unknown(why) => unavailable(&why, None).into(),
+            Unserved::Refused(why) => refused(&why).into(),
+        }
+    }
+}
+
+fn rejected(rejection: &Rejection) -> Status {
+    match rejection {
+        Rejection::StaleTerm { .. } => unavailable(rejection, None),
+        _ => refused(&rejection.to_string()),
+    }
+}
+
+/// Whether the cause of a refusal goes away by itself.
+fn is_passing(rejection: &Rejection) -> bool {
+    match rejection {
+        Rejection::Unreserved { waiting, .. } => {
+            waiting.iter().all(|waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted))
+        }
+        _ => matches!(rejection, Rejection::OtherPod { .. } | Rejection::NotAdopted | Rejection::NoAgent { .. }),
+    }
+}
+
+/// The agent that a caller says it is, if it may speak for that Node.
+pub fn identify(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<PutAgent, Status> {
+    // Viewers and operators rank above Nodes, and must not write in a Node's name for that.
+    if caller.role != Role::Node {
+        caller.must_be(Role::Admin, "speaking for a Node")?;
+    }
+    let agent = messages::agent(agent).map_err(invalid)?;
+    caller.may_ask_about(Some(&agent.node))?;
+    Ok(agent)
+}
+
+/// Refuses the token of a Node that was made anew since. Only a leader's ledger is recent enough to tell.
+pub fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Status> {
+    let uid = node.read(|ledger| ledger.tables().nodes().get(name).map(|row| row.uid.clone()));
+    if caller.node_uid.as_deref().zip(uid).is_some_and(|(of_token, uid)| *of_token != *uid) {
+        return Err(refused(&format!("the token is of a former Node named {name}: delete this agent's Pod")));
+    }
+    Ok(())
+}
+
+impl AgentService {
+    pub fn new(node: Node, kubernetes: Option<Kubernetes>) -> AgentService {
+        AgentService { node, kubernetes, heard: LastSeen::default() }
+    }
+
+    fn admit<T>(&self, request: &Request<T>, agent: Option<&v1::AgentId>) -> Result<Call, Status> {
+        let caller = Caller::of(request.extensions());
+        let agent = identify(&caller, agent)?;
+        let pods = match &self.kubernetes {
+            Some(Kubernetes { mode: Mode::Standalone, pods, .. }) => pods.clone(),
+            Some(_) => return Err(refused("the group runs in mode antrea, where Antrea gives Pods their addresses")),
+            None => return Err(refused("the group follows no Kubernetes API, so it knows no Pods")),
+        };
+        let term = self.node.leads_now().ok_or_else(|| unavailable("this replica does not lead", None))?;
+        check_node_uid(&self.node, &caller, &agent.node)?;
+        Ok(Call { caller, agent, term, deadline: deadline(request.metadata()), pods })
+    }
+
+    /// Applies commands as one entry. Returns the first refusal.
+    async fn propose(&self, call: &Call, commands: Vec<Command>) -> Result<Option<Rejection>, Status> {
+        // The history has what Nodes do. The audit log says when somebody else did it in their name.
+        let audit = commands.first().filter(|_| call.caller.role != Role::Node).map(|first| {
+            Audit::begin(call.caller.clone(), first.action.name(), vec![format!("Node {}", call.agent.node)])
+        });
+        let proposed =
+            self.node.propose_here(commands, call.deadline).await.map_err(|error| status::propose(&error))?;
+        let refusal = proposed.outcomes.into_iter().find_map(Result::err);
+        if let Some(audit) = audit {
+            audit.end([refusal.as_ref().map_or("done", Rejection::code)], Some(proposed.index));
+        }
+        Ok(refusal)
+    }
+
+    async fn apply(&self, call: &Call, actions: impl IntoIterator<Item = Action>) -> Result<(), Status> {
+        let commands = actions.into_iter().map(|action| call.command(action)).collect();
+        self.propose(call, commands).await?.map_or(Ok(()), |rejection| Err(rejected(&rejection)))
+    }
+
+    /// Records the agent, unless another one of its Node lives.
+    async fn accept(&self, call: &Call) -> Result<(), Status> {
+        let PutAgent { node, machine, boot } = &call.agent;
+        let recorded =
+            self.node.read(|it| it.tables().agents().get(node).map(|row| (row.machine == *machine, row.boot == *boot)));
+        let put = Action::PutAgent(call.agent.clone());
+        let is_news = recorded != Some((true, true));
+        if is_news {
+            self.node.preview(&call.command(put.clone())).map_err(|rejection| rejected(&rejection))?;
+        }
+        if !self.heard.hear(call.term, &call.agent, recorded.map(|(_, same_boot)| same_boot), Instant::now()) {
+            let seconds = last_seen::SILENCE.as_secs();
+            let todo = "if this lasts, give each machine a Node name of its own";
+            return Err(refused(&format!("another agent of Node {node} has not been silent for {seconds} s: {todo}")));
+        }
+        if is_news { self.apply(call, [put]).await } else { Ok(()) }
+    }
+
+    /// The UID under which an earlier sandbox of the Pod is recorded on this Node: R21.10.
+    fn predecessor(&self, attach: &Attach) -> Option<Name> {
+        self.node.read(|ledger| {
+            let (pod, mut here) = (&attach.pod, ledger.tables().attachments_on(&attach.id.node));
+            let found = here.find(|(id, row)| {
+                (&id.interface, &row.network) == (&attach.id.interface, &attach.network)
+                    && (&row.pod.namespace, &row.pod.name) == (&pod.namespace, &pod.name)
+                    && runtime_uid(&row.pod.uid) == &*pod.uid
+            });
+            found.map(|(_, row)| row.pod.uid.clone())
+        })
+    }
+
+    /// Fills in what the Pod's object says. Returns whether the bridge must bind the Pod to an ordinal first.
+    async fn complete(&self, call: &Call, attach: &mut Attach, in_use: bool) -> Result<bool, Unattached> {
+        let predecessor = self.predecessor(attach);
+        if let Some(uid) = predecessor.clone().filter(|_| in_use) {
+            attach.pod.uid = uid;
+            // Should the predecessor end first, nothing is granted to a Pod that nobody has checked.
+            attach.pools.clear();
+            return Ok(false);
+        }
+        let wish = timeout_at(call.deadline.into(), call.pods.wish(&attach.id.node, &attach.pod)).await;
+        let wish = wish.map_err(|_| unavailable("the Kubernetes API does not answer", None))??;
+        (attach.pod.uid, attach.namespace_labels) = (wish.uid, wish.namespace_labels);
+        let is_annotated = attach.pools.is_empty() || attach.pools == wish.pools;
+        if attach.addresses.is_empty() {
+            // The annotation may be meant for another network of the Pod.
+            let is_of_network = |address: &IpAddr| {
+                self.node
+                    .read(|ledger| ledger.pool_with(*address).is_some_and(|pool| attach.pools.contains(&pool.name)))
+            };
+            attach.addresses = wish.addresses.into_iter().filter(|it| is_annotated || is_of_network(it)).collect();
+        }
+        if is_annotated {
+            attach.pools = wish.pools;
+        }
+        if attach.pools.is_empty() && predecessor.is_none() {
+            let (network, key) = (&attach.network, annotations::POOLS);
+            let why = format!("the network {network} names no pools: annotate the Pod or its Namespace with {key}");
+            return Err(refused(&why).into());
+        }
+        Ok(wish.ordinal.is_some())
+    }
+
+    /// Records an attachment as soon as the ledger takes it, within one round.
+    async fn record(&self, call: &Call, mut attach: Attach, in_use: bool) -> Result<(), Unattached> {
+        let until = call.deadline.min(Instant::now() + ROUND);
+        let needs_binding = self.complete(call, &mut attach, in_use).await?;
+        let (pod, command) = (attach.pod.clone(), call.command(Action::Attach(attach)));
+        let mut revision = self.node.subscribe();
+        loop {
+            revision.mark_unchanged();
+            let unattached = if needs_binding && !self.node.read(|ledger| ledger.is_bound(&pod.uid)) {
+                Unattached::NotYet(format!("Pod {}/{} is not bound to its ordinal yet", pod.namespace, pod.name))
+            } else {
+                // What would be refused is kept out of the log.
+                let refusal = match self.node.preview(&command) {
+                    Ok(_) => self.propose(call, vec![command.clone()]).await?,
+                    Err(rejection) => Some(rejection),
+                };
+                match refusal {
+                    None => return Ok(()),
+                    Some(passing) if is_passing(&passing) => Unattached::NotYet(passing.to_string()),
+                    // The former Pod's DEL, or a pool that was made with the Pod, may be a moment late.
+                    Some(late @ (Rejection::InUse { .. } | Rejection::Unknown { .. })) => rejected(&late).into(),
+                    Some(rejection) => return Err(rejected(&rejection).into()),
+                }
+            };
+            if Instant::now() >= until || !matches!(timeout_at(until.into(), revision.changed()).await, Ok(Ok(()))) {
+                return Err(unattached);
+            }
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Agent for AgentService {
+    async fn heartbeat(
+        &self,
+        request: Request<v1::HeartbeatRequest>,
+    ) -> Result<Response<v1::HeartbeatResponse>, Status> {
+        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
+        self.accept(&call).await?;
+        Ok(Response::new(self.node.read(|ledger| {
+            let here = || ledger.tables().attachments_on(&call.agent.node);
+            let listed = request.get_ref().recorded != Some(here().count() as u64);
+            let attachments = if listed { here().map(messages::recorded).collect() } else { Vec::new() };
+            v1::HeartbeatResponse { listed, attachments }
+        })))
+    }
+
+    async fn attach(&self, request: Request<v1::AttachRequest>) -> Result<Response<v1::AttachResponse>, Status> {
+        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
+        let attach = messages::attach(&call.agent, request.get_ref()).map_err(invalid)?;
+        let id = attach.id.clone();
+        let mut response = v1::AttachResponse::default();
+        match self.record(&call, attach, request.get_ref().in_use).await {
+            Ok(()) => {
+                let addresses = self.node.read(|it| it.tables().attachments().get(&id).map(messages::addresses));
+                response.addresses = addresses.ok_or_else(|| rejected(&Rejection::Detached { id }))?;
+            }
+            Err(Unattached::NotYet(why)) => response.waits_for = why,
+            Err(Unattached::Failed(status)) => return Err(status),
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn detach(&self, request: Request<v1::DetachRequest>) -> Result<Response<v1::DetachResponse>, Status> {
+        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
+        let ids = &request.get_ref().ids;
+        if !(1..=DETACH_MAX).contains(&ids.len()) {
+            return Err(invalid(Invalid::new("ids", ids.len(), format!("1 to {DETACH_MAX} attachments"))));
+        }
+        let mut actions = Vec::new();
+        for id in ids {
+            let id = messages::id(&call.agent, id).map_err(|error| invalid(error.within("ids")))?;
+            actions.push(Action::Detach(Detach { id, boot: call.agent.boot.clone() }));
+        }
+        self.apply(&call, actions).await?;
+        Ok(Response::new(v1::DetachResponse {}))
+    }
+
+    async fn leave(&self, request: Request<v1::LeaveRequest>) -> Result<Response<v1::LeaveResponse>, Status> {
+        let call = self.admit(&request, request.get_ref().agent.as_ref())?;
+        let PutAgent { node, boot, .. } = call.agent.clone();
+        let is_recorded = || self.node.read(|ledger| ledger.tables().agents().contains_key(&node));
+        if is_recorded() {
+            self.apply(&call, [Action::DeleteAgent(DeleteAgent { node: node.clone(), boot })]).await?;
+        }
+        if is_recorded() {
+            return Err(refused(&format!("Node {node} still has attachments")));
+        }
+        Ok(Response::new(v1::LeaveResponse {}))
+    }
+}

@@ -1,0 +1,458 @@
+//! The service `Cluster`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use holdfast_api::tls::Credentials;
+use holdfast_api::v1;
+use holdfast_api::v1::cluster_server::Cluster as Service;
+use holdfast_raft::{
+    HeldBack, MemberChange, MemberError, MemberStatus, Phase, Role, Status as ReplicaStatus, applied_index,
+};
+use holdfast_statemachine::Store;
+use tokio::sync::Semaphore;
+use tokio_util::io::ReaderStream;
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Response, Status};
+
+use super::deadline::deadline;
+use super::kubernetes::Kubernetes;
+use super::lost_pods::lost_pod_addresses;
+use super::replica::Replica;
+use super::usage::Census;
+use super::{disk_reads, status};
+use crate::auth::{Audit, Caller};
+use crate::wire::words::time;
+use crate::wire::{self, Within};
+
+/// The most findings that `Check` lists.
+const FINDINGS_MAX: usize = 1_000;
+/// Rows of the ledger in memory that are checked at a time.
+const CHECK_ROWS: usize = 256;
+/// One check at a time: each makes a second ledger of all rows.
+const CHECKS: usize = 1;
+/// The bytes of a snapshot in one message.
+const SNAPSHOT_PART_BYTES: usize = 256 << 10;
+/// How long a replica may take to learn of a change of members that it was asked for.
+const CATCH_UP: Duration = Duration::from_secs(10);
+/// A clock that differs by more from the ledger's is worth a warning, milliseconds.
+const SKEW_MAX_MS: u64 = 60_000;
+
+/// Answers for one replica.
+pub struct ClusterService<R> {
+    replica: R,
+    kubernetes: Option<Kubernetes>,
+    credentials: Option<Arc<Credentials>>,
+    checks: Arc<Semaphore>,
+}
+
+impl<R: Replica> ClusterService<R> {
+    /// The service of this replica with its certificates, and of the bridge beside it.
+    pub fn new(replica: R, kubernetes: Option<Kubernetes>, credentials: Option<Arc<Credentials>>) -> ClusterService<R> {
+        ClusterService { replica, kubernetes, credentials, checks: Arc::new(Semaphore::new(CHECKS)) }
+    }
+
+    /// Makes a change, and returns the status of this replica after it.
+    async fn change(
+        &self,
+        change: MemberChange,
+        metadata: &MetadataMap,
+        extensions: &Extensions,
+    ) -> Result<ReplicaStatus, Status> {
+        let (call, name) = match &change {
+            MemberChange::AddLearner(name, _) => ("MemberAdd", Some(name)),
+            MemberChange::Promote(name) => ("MemberPromote", Some(name)),
+            MemberChange::Remove(name) => ("MemberRemove", Some(name)),
+            MemberChange::Update(name, _) => ("MemberUpdate", Some(name)),
+            MemberChange::Replace(name, _) => ("MemberReplace", Some(name)),
+            MemberChange::Transfer(name) => ("LeaderTransfer", name.as_ref()),
+        };
+        let object = name.map_or_else(|| "group".to_owned(), |name| format!("member {name}"));
+        let audit = Audit::begin(Caller::of(extensions), call, vec![object]);
+        let removed = name.filter(|_| matches!(change, MemberChange::Remove(_))).cloned();
+        let until = deadline(metadata);
+        if let Err(error) = self.replica.change(change, until).await {
+            if !matches!(error, MemberError::Deadline { .. } | MemberError::NotReady { .. }) {
+                audit.end(["refused"], None);
+            }
+            return Err(status::member(&error));
+        }
+        // The leader has made the change, and this replica may not have it yet. It never gets its own removal.
+        let is_removed = removed == Some(self.replica.status().await.name);
+        let patience = CATCH_UP.min(until.saturating_duration_since(Instant::now()) / 2);
+        let has_change = !is_removed && self.replica.read_index(Instant::now() + patience).await.is_ok();
+        let mut status = self.replica.status().await;
+        audit.end(["done"], status.applied.filter(|_| has_change));
+        status.members.retain(|member| Some(&member.id.name) != removed.as_ref());
+        Ok(status)
+    }
+
+    /// Takes a snapshot, and returns the last log index in it.
+    async fn take_snapshot(&self, call: &'static str, caller: Caller, until: Instant) -> Result<u64, Status> {
+        let audit = Audit::begin(caller, call, vec!["ledger".to_owned()]);
+        let index = self.replica.snapshot(until).await.map_err(|error| status::member(&error))?;
+        audit.end(["done"], Some(index));
+        Ok(index)
+    }
+}
+
+/// The name of a member in a request.
+fn name(name: String) -> Result<String, Status> {
+    wire::name("name", name).map(|name| name.to_string()).map_err(status::invalid)
+}
+
+/// The address of a member in a request.
+fn address(address: String) -> Result<String, Status> {
+    wire::host_and_port("address", address).map_err(status::invalid)
+}
+
+/// Does long work off the runtime, one piece at a time. Other callers wait for their turn until their deadline.
+async fn in_turn<T: Send + 'static>(
+    turns: &Arc<Semaphore>,
+    until: Instant,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    let permit = tokio::time::timeout_at(until.into(), turns.clone().acquire_owned()).await;
+    let Ok(Ok(permit)) = permit else {
+        return Err(status::overloaded("check at a time", CHECKS));
+    };
+    // The work goes on when the caller goes away, and keeps the permit until it is done.
+    let done = tokio::task::spawn_blocking(move || {
+        let done = work();
+        drop(permit);
+        done
+    });
+    done.await.map_err(|error| Status::internal(format!("the check failed: {error}")))
+}
+
+/// A node id.
+fn id(node: u64) -> String {
+    format!("{node:016x}")
+}
+
+fn member(member: &MemberStatus) -> v1::Member {
+    v1::Member {
+        name: member.id.name.clone(),
+        id: id(member.id.node),
+        address: member.id.address.clone(),
+        voter: member.voter,
+        leader: member.leader,
+        matched_index: member.matched,
+        free_disk_bytes: member.free_bytes,
+        rules: member.build.as_ref().map(|build| build.rules),
+        version: member.build.as_ref().map(|build| build.version.clone()),
+    }
+}
+
+fn members(status: &ReplicaStatus) -> v1::MemberListResponse {
+    let cluster_id = status.cluster.map(|id| id.to_string()).unwrap_or_default();
+    let items = status.members.iter().map(member).collect();
+    v1::MemberListResponse { cluster_id, items, warnings: voter_warning(status).into_iter().collect() }
+}
+
+/// As in etcd, an even number of voters is allowed. It needs a larger quorum than one voter less, and survives no more
+/// failures.
+fn voter_warning(status: &ReplicaStatus) -> Option<String> {
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    let (fewer, survives) = (voters.checked_sub(1)?, voters.checked_sub(1)? / 2);
+    (voters % 2 == 0).then(|| {
+        format!("{voters} voters survive the failure of {survives}, no more than {fewer} would: promote or remove one")
+    })
+}
+
+/// Who keeps newer rules from being in force.
+fn held_back(by: &HeldBack) -> String {
+    match by {
+        HeldBack::Member { name, known: Some(known) } => format!("{name} knows rules {known}"),
+        HeldBack::Member { name, known: None } => format!("{name} does not say which rules it knows"),
+        HeldBack::Operator { hold } => format!("an operator holds them at {hold}"),
+    }
+}
+
+fn role(role: Role) -> &'static str {
+    match role {
+        Role::None => "Unformed",
+        Role::Learner => "Learner",
+        Role::Follower => "Follower",
+        Role::Candidate => "Candidate",
+        Role::Leader => "Leader",
+        Role::Stopped => "Stopping",
+    }
+}
+
+/// Nobody reaches a replica that was started at another address, until the group is told.
+fn address_warning(status: &ReplicaStatus) -> Option<String> {
+    let ReplicaStatus { name, address, .. } = status;
+    let known = &status.members.iter().find(|member| member.id.node == status.node)?.id.address;
+    let command = format!("`holdfast member update {name} --address {address}`");
+    (known != address).then(|| format!("the group looks for this replica at {known}: run {command}"))
+}
+
+/// Conditions that an operator should look at.
+fn warnings(status: &ReplicaStatus) -> Vec<String> {
+    let mut warnings = Vec::new();
+    match &status.phase {
+        Phase::Forming { why } | Phase::Outside { why } => warnings.push(why.clone()),
+        Phase::Member if status.leader.is_none() => {
+            warnings.push("no leader is known".to_owned());
+            warnings.extend(address_warning(status));
+        }
+        Phase::Member => {}
+    }
+    if status.disks_full {
+        warnings.push("too few voters have room on disk, so nobody is given an address: make room".to_owned());
+    }
+    if status.ledger_broken {
+        warnings.push("this replica's ledger fails its check: run `holdfast check`".to_owned());
+    }
+    if status.rows_disputed {
+        warnings.push("the replicas' rows differ, and no majority agrees: run `holdfast check`".to_owned());
+    }
+    for name in status.members.iter().filter(|member| member.diverged).map(|member| &member.id.name) {
+        warnings.push(format!("the ledger of {name} differs from the majority's, so it has stopped: replace it"));
+    }
+    // One warning for the group is enough.
+    warnings.extend(voter_warning(status).filter(|_| status.role == Role::Leader));
+    if let Some(skew) = status.clock_skew_ms.filter(|skew| skew.unsigned_abs() > SKEW_MAX_MS) {
+        let (by, direction) = (skew.unsigned_abs() / 1_000, if skew > 0 { "ahead of" } else { "behind" });
+        warnings.push(format!("this replica's clock is {by} s {direction} the ledger's"));
+    }
+    warnings
+}
+
+/// When the first of these certificates expires.
+fn expiry(credentials: &Credentials) -> String {
+    let since = credentials.expires().duration_since(UNIX_EPOCH).unwrap_or_default();
+    time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn hexadecimal(digest: u128) -> String {
+    format!("{digest:032x}")
+}
+
+/// Everything wrong with a store, and its digest as recomputed if it could be.
+fn check(store: &Arc<Store>) -> v1::CheckResponse {
+    // The ledger in memory, some rows at a time: entries of the log wait during each part.
+    let mut findings = Vec::new();
+    let mut after = None;
+    while findings.len() < FINDINGS_MAX {
+        let (found, last) = store.read(|ledger| ledger.check_part(after.as_ref(), CHECK_ROWS));
+        findings.extend(found.iter().map(ToString::to_string));
+        if last.is_none() {
+            break;
+        }
+        after = last;
+    }
+    // The rows on disk, and the ledger made from them. Entries go on meanwhile, but all figures here are of the same
+    // one.
+    let (meta, recomputed_digest) = match store.check() {
+        Ok(found) => {
+            let digest = hexadecimal(found.digest);
+            (found, digest)
+        }
+        Err(error) => {
+            findings.push(error.to_string());
+            (store.meta(), String::new())
+        }
+    };
+    v1::CheckResponse {
+        index: applied_index(&meta).unwrap_or_default(),
+        revision: meta.history.last(),
+        digest: hexadecimal(meta.digest),
+        recomputed_digest,
+        findings,
+        ..v1::CheckResponse::default()
+    }
+}
+
+#[tonic::async_trait]
+impl<R: Replica> Service for ClusterService<R> {
+    async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
+        let summary = disk_reads::read(self.replica.store(), |store| Ok(Census::of(store).summary())).await?;
+        let status = self.replica.status().await;
+        let store = self.replica.store();
+        // Digest, index and revision are of the same entry, so that replicas can be compared.
+        let meta = store.meta();
+        let warnings = warnings(&status);
+        let (ledger_time, kubernetes) = store.read(|ledger| {
+            let kubernetes = self.kubernetes.as_ref().map(|bridge| bridge.status(ledger.tables().adoption()));
+            (ledger.tables().clock().time, kubernetes)
+        });
+        let history = store.history_extent();
+        let v1::MemberListResponse { cluster_id, items, .. } = members(&status);
+        Ok(Response::new(v1::StatusResponse {
+            cluster_id,
+            name: status.name,
+            id: id(status.node),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            role: role(status.role).to_owned(),
+            term: status.term,
+            leader: status.leader.map(|leader| leader.name),
+            last_log_index: status.last_log.unwrap_or(0),
+            committed_index: status.committed.unwrap_or(0),
+            applied_index: applied_index(&meta).unwrap_or(0),
+            snapshot_index: status.snapshot,
+            purged_index: status.purged,
+            revision: meta.history.last(),
+            ledger_time: time(ledger_time),
+            digest: hexadecimal(meta.digest),
+            history_first_revision: if history.count() == 0 { 0 } else { history.first },
+            history_rows: history.count(),
+            clock_skew_ms: status.clock_skew_ms.unwrap_or(0),
+            free_disk_bytes: status.free_bytes,
+            rules: Some(v1::RulesStatus {
+                // Of the same entry as the digest.
+                in_force: meta.rules,
+                known: status.rules.known,
+                held_back: status.rules.held_back.iter().map(held_back).collect(),
+            }),
+            warnings,
+            members: items,
+            kubernetes,
+            certificate_expires: self.credentials.as_ref().map(|credentials| expiry(credentials)),
+            lost_pod_addresses: lost_pod_addresses(&store) as u64,
+            ledger: Some(summary),
+        }))
+    }
+
+    async fn member_list(&self, _: Request<v1::MemberListRequest>) -> Result<Response<v1::MemberListResponse>, Status> {
+        Ok(Response::new(members(&self.replica.status().await)))
+    }
+
+    async fn member_add(
+        &self,
+        request: Request<v1::MemberAddRequest>,
+    ) -> Result<Response<v1::MemberListResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        let (name, address) = (name(request.name)?, address(request.address)?);
+        let status = self.change(MemberChange::AddLearner(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
+    }
+
+    async fn member_promote(
+        &self,
+        request: Request<v1::MemberPromoteRequest>,
+    ) -> Result<Response<v1::MemberListResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        let name = name(request.name)?;
+        let status = self.change(MemberChange::Promote(name), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
+    }
+
+    async fn member_remove(
+        &self,
+        request: Request<v1::MemberRemoveRequest>,
+    ) -> Result<Response<v1::MemberListResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        let name = name(request.name)?;
+        let status = self.change(MemberChange::Remove(name), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
+    }
+
+    async fn member_update(
+        &self,
+        request: Request<v1::MemberUpdateRequest>,
+    ) -> Result<Response<v1::MemberListResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        let (name, address) = (name(request.name)?, address(request.address)?);
+        let status = self.change(MemberChange::Update(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
+    }
+
+    async fn member_replace(
+        &self,
+        request: Request<v1::MemberReplaceRequest>,
+    ) -> Result<Response<v1::MemberListResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        let name = name(request.name)?;
+        let address = Some(request.address).filter(|address| !address.is_empty()).map(address).transpose()?;
+        let status = self.change(MemberChange::Replace(name, address), &metadata, &extensions).await?;
+        Ok(Response::new(members(&status)))
+    }
+
+    async fn leader_transfer(
+        &self,
+        request: Request<v1::LeaderTransferRequest>,
+    ) -> Result<Response<v1::LeaderTransferResponse>, Status> {
+        let (metadata, extensions, request) = request.into_parts();
+        let to = wire::name_or_empty(request.to).within("to").map_err(status::invalid)?;
+        let to = (!to.is_empty()).then(|| to.to_string());
+        let status = self.change(MemberChange::Transfer(to), &metadata, &extensions).await?;
+        let leader = status.leader.map(|leader| leader.name).unwrap_or_default();
+        Ok(Response::new(v1::LeaderTransferResponse { leader }))
+    }
+
+    async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> Result<Response<v1::SnapshotResponse>, Status> {
+        let index =
+            self.take_snapshot("Snapshot", Caller::of(request.extensions()), deadline(request.metadata())).await?;
+        Ok(Response::new(v1::SnapshotResponse { index }))
+    }
+
+    type SnapshotSaveStream = BoxStream<'static, Result<v1::SnapshotSaveResponse, Status>>;
+
+    async fn snapshot_save(
+        &self,
+        request: Request<v1::SnapshotSaveRequest>,
+    ) -> Result<Response<Self::SnapshotSaveStream>, Status> {
+        let until = deadline(request.metadata());
+        if !request.get_ref().stale {
+            self.replica.read_index(until).await.map_err(|error| status::read(&error))?;
+        }
+        self.take_snapshot("SnapshotSave", Caller::of(request.extensions()), until).await?;
+        let path = self.replica.snapshot_file().ok_or_else(|| Status::internal("the snapshot is gone"))?;
+        let failed = |error: std::io::Error| Status::internal(format!("the snapshot cannot be read: {error}"));
+        let file = tokio::fs::File::open(path).await.map_err(failed)?;
+        let parts = ReaderStream::with_capacity(file, SNAPSHOT_PART_BYTES);
+        let parts =
+            parts.map(move |part| part.map(|data| v1::SnapshotSaveResponse { data: data.into() }).map_err(failed));
+        Ok(Response::new(parts.boxed()))
+    }
+
+    async fn compare(&self, request: Request<v1::CompareRequest>) -> Result<Response<v1::CompareResponse>, Status> {
+        let compared = self.replica.compare(deadline(request.metadata())).await;
+        compared.map(Response::new).map_err(|error| status::read(&error))
+    }
+
+    async fn check(&self, request: Request<v1::CheckRequest>) -> Result<Response<v1::CheckResponse>, Status> {
+        let until = deadline(request.metadata());
+        let name = self.replica.status().await.name;
+        let store = self.replica.store();
+        let checked = in_turn(&self.checks, until, move || check(&store)).await?;
+        Ok(Response::new(v1::CheckResponse { name, ..checked }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn one_check_at_a_time_and_the_next_waits_for_its_turn_until_its_deadline() {
+        let turns = Arc::new(Semaphore::new(CHECKS));
+        let soon = || Instant::now() + Duration::from_millis(20);
+        let late = || Instant::now() + Duration::from_mins(1);
+        let (go, wait) = mpsc::channel::<()>();
+        let first = tokio::spawn({
+            let turns = turns.clone();
+            async move { in_turn(&turns, late(), move || wait.recv().is_ok()).await }
+        });
+        while turns.available_permits() > 0 {
+            tokio::task::yield_now().await;
+        }
+        let refused = in_turn(&turns, soon(), || ()).await.expect_err("the first is not done");
+        assert_eq!((refused.code(), refused.message()), (Code::ResourceExhausted, "at most 1 check at a time"));
+        // The caller goes away; its work goes on, and keeps the permit.
+        first.abort();
+        assert!(in_turn(&turns, soon(), || ()).await.is_err());
+        let second = in_turn(&turns, late(), || 2);
+        go.send(()).expect("it waits");
+        assert_eq!(second.await.expect("it is its turn"), 2);
+    }
+}

@@ -1,0 +1,126 @@
+//! The status of the bridge beside a replica.
+
+use std::sync::Arc;
+
+use holdfast_api::v1;
+use holdfast_bridge::key::Key;
+use holdfast_bridge::objects::Kind;
+use holdfast_bridge::pods::PodView;
+use holdfast_bridge::report::{Phase, Report, State, Watch};
+use holdfast_bridge::session::Mode;
+use holdfast_egress::Gateway;
+use holdfast_statemachine::row::AdoptionRow;
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use crate::wire::words::{phases, time};
+
+/// The most objects that a list of problems names.
+const LISTED_MAX: usize = 100;
+
+/// The bridge beside a replica.
+#[derive(Clone)]
+pub struct Kubernetes {
+    /// Who else writes the objects.
+    pub mode: Mode,
+    /// The bridge's own account of its state.
+    pub report: Arc<Report>,
+    /// The Pods, while this replica leads.
+    pub pods: Arc<PodView>,
+    /// The Egress gateway, if agents realise Egresses.
+    pub gateway: Option<Arc<Gateway>>,
+}
+
+impl Kubernetes {
+    /// Its state now. `adoption`: the ledger's row on the first start.
+    pub fn status(&self, adoption: Option<&AdoptionRow>) -> v1::KubernetesStatus {
+        let state = self.report.state();
+        let lanes = lanes(&state);
+        let millis = |since: Instant| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        v1::KubernetesStatus {
+            mode: self.mode.to_string(),
+            phase: phase(&state.phase).to_owned(),
+            unfit: unfit(&state.phase),
+            unwritten: state.unwritten as u64,
+            behind_ms: state.behind_since.map(millis),
+            held_back: state.held_back as u64,
+            held_back_ms: state.held_back_since.map(millis),
+            last_error: state.last_error.map(|(at, why)| v1::TimedError { at: text(at), why }),
+            failures: state.failures.listed().map(failure).collect(),
+            failures_total: state.failures.total() as u64,
+            status_writes: state.status_writes,
+            status_bytes: state.status_bytes,
+            spec_writes: state.spec_writes,
+            repairs: state.repairs,
+            events: state.events,
+            events_dropped: state.events_dropped,
+            contested: state.contested.iter().take(LISTED_MAX).map(problem).collect(),
+            contested_total: state.contested.len() as u64,
+            refused: state.refused.iter().take(LISTED_MAX).map(problem).collect(),
+            refused_total: state.refused.len() as u64,
+            conflicts: adoption.into_iter().flat_map(|row| &row.conflicts).map(ToString::to_string).collect(),
+            conflicts_total: adoption.map_or(0, |row| row.conflicts_total),
+            passed_over: state.passed_over.listed.iter().map(|(key, why)| problem((key, why))).collect(),
+            passed_over_total: state.passed_over.total,
+            reservations_not_shown: state.reservations_not_shown.filter(|_| state.phase != Phase::Following),
+            // A watch may report once more after its leader session ended: its report is not shown.
+            watches: state.watches.iter().filter(|_| state.phase != Phase::Following).map(watch).collect(),
+            lanes,
+        }
+    }
+
+    /// What the bridge does now, in one line.
+    pub fn line(&self) -> String {
+        let state = self.report.state();
+        match &state.phase {
+            Phase::Unfit { since, why } => format!("kubernetes: unfit since {}: {why}", text(*since)),
+            other => format!("kubernetes: {}", phases(phase(other), &lanes(&state))),
+        }
+    }
+}
+
+/// A lane may report once more after its leader session ended: its report is not shown.
+fn lanes(state: &State) -> Vec<v1::LaneStatus> {
+    let lanes = state.lanes.iter().filter(|_| state.phase != Phase::Following);
+    lanes
+        .map(|(lane, it)| v1::LaneStatus { name: lane.name().to_owned(), phase: phase(&it.phase).to_owned() })
+        .collect()
+}
+
+fn problem((key, why): (&Key, &String)) -> v1::ObjectProblem {
+    v1::ObjectProblem { object: key.to_string(), why: why.clone() }
+}
+
+fn failure((key, (at, why)): (&Key, &(Timestamp, String))) -> v1::ObjectFailure {
+    v1::ObjectFailure { object: key.to_string(), at: text(*at), why: why.clone() }
+}
+
+fn watch((kind, watch): (&Kind, &Watch)) -> v1::WatchStatus {
+    v1::WatchStatus {
+        kind: kind.name().to_owned(),
+        up: watch.down.is_none(),
+        since: text(watch.since),
+        error: watch.down.clone(),
+    }
+}
+
+fn text(at: Timestamp) -> String {
+    time(u64::try_from(at.as_millisecond()).unwrap_or(0))
+}
+
+fn unfit(phase: &Phase) -> Option<v1::TimedError> {
+    let Phase::Unfit { since, why } = phase else { return None };
+    Some(v1::TimedError { at: text(*since), why: why.clone() })
+}
+
+fn phase(phase: &Phase) -> &'static str {
+    match phase {
+        Phase::Following => "following",
+        Phase::Checking => "checking",
+        Phase::Unfit { .. } => "unfit",
+        Phase::Listing => "listing",
+        Phase::Adopting => "adopting",
+        Phase::Comparing => "comparing",
+        Phase::Working => "working",
+    }
+}

@@ -1,0 +1,360 @@
+//! The service `Ledger`.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::Stream;
+use holdfast_api::v1;
+use holdfast_api::v1::ledger_server::Ledger as Service;
+use holdfast_statemachine::command::PutSettings;
+use holdfast_statemachine::row::Settings;
+use holdfast_statemachine::{Action, Command, Ledger, Name, PoolId, PoolKind, Source, Store, StoreError};
+use prost::Message;
+use tokio::sync::{Semaphore, watch};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
+
+use super::deadline::deadline;
+use super::explain::Question;
+use super::lists::{self, Page};
+use super::page::{Part, chunks};
+use super::replica::Replica;
+use super::watch::Feed;
+use super::{backpressure, disk_reads, export, history, status};
+use crate::auth::{Audit, Caller, Role};
+use crate::wire::words::time;
+use crate::wire::{Invalid, Subject, Wire, Within, answer, required};
+
+/// Commands in one request. An entry of the log holds a little more.
+pub const COMMANDS_MAX: usize = 256;
+/// Items in one message of `Export` and `Declarations`.
+const ITEMS_PER_MESSAGE: usize = 1_000;
+/// Calls of `Export` and `Declarations` at a time: each holds a copy of every row.
+const EXPORTS_MAX: usize = 2;
+/// How long a client of these may take for one message.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Watches at a time on one replica.
+const WATCHES_MAX: usize = 1_000;
+
+type Answer<T> = Result<Response<T>, Status>;
+type Streamed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// Answers for one replica.
+pub struct LedgerService<R> {
+    replica: R,
+    name: String,
+    /// A bridge is beside the replica: until it begins to adopt, commands that choose addresses are refused.
+    bridged: bool,
+    exports: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+    stopping: watch::Receiver<bool>,
+}
+
+impl<R: Replica> LedgerService<R> {
+    /// The service of the replica of this name. Watches end when `stopping` turns true. `bridged`: a bridge to the
+    /// Kubernetes API is beside it.
+    pub fn new(replica: R, name: String, bridged: bool, stopping: watch::Receiver<bool>) -> LedgerService<R> {
+        let (exports, watches) = (Arc::new(Semaphore::new(EXPORTS_MAX)), Arc::new(Semaphore::new(WATCHES_MAX)));
+        LedgerService { replica, name, bridged, exports, watches, stopping }
+    }
+
+    /// Waits until a read may be answered. Gives the header, without the revision and time that the read itself adds.
+    async fn header(&self, metadata: &MetadataMap, stale: bool) -> Result<v1::Header, Status> {
+        if !stale {
+            self.replica.read_index(deadline(metadata)).await.map_err(|error| status::read(&error))?;
+        }
+        let staleness = self.replica.staleness().filter(|_| stale);
+        Ok(v1::Header {
+            index: self.replica.applied_index().unwrap_or(0),
+            stale_by_ms: staleness.map(|age| u64::try_from(age.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)),
+            cluster_id: self.replica.cluster().map(|id| id.to_string()).unwrap_or_default(),
+            served_by: self.name.clone(),
+            ..v1::Header::default()
+        })
+    }
+
+    /// Reads the ledger as a request asks to.
+    async fn read<T>(
+        &self,
+        metadata: &MetadataMap,
+        read: Option<v1::Read>,
+        what: impl FnOnce(&Ledger) -> T,
+    ) -> Result<(Option<v1::Header>, T), Status> {
+        let header = self.header(metadata, read.is_some_and(|read| read.stale)).await?;
+        let (header, read) = self.replica.store().read(|ledger| (at(header, ledger), what(ledger)));
+        Ok((Some(header), read))
+    }
+
+    /// Reads a part of a list: the header, the items, and the token of the next part.
+    async fn list<T>(
+        &self,
+        metadata: &MetadataMap,
+        read: Option<v1::Read>,
+        list: impl FnOnce(&Ledger, &Part) -> Result<Page<T>, Invalid>,
+    ) -> Result<(Option<v1::Header>, Vec<T>, String), Status> {
+        let part = Part::of(read.clone().unwrap_or_default()).map_err(status::invalid)?;
+        let (header, listed) = self.read(metadata, read, |ledger| list(ledger, &part)).await?;
+        let (items, next_page_token) = listed.map_err(status::invalid)?;
+        Ok((header, items, next_page_token))
+    }
+
+    /// Reads from disk, off the threads that answer calls.
+    async fn stored<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, Status> {
+        disk_reads::read(self.replica.store(), read).await
+    }
+
+    /// Sends items that are made from a copy of the ledger, as fast as the client takes them.
+    async fn stream<T: Message + 'static, M: Send + 'static, I: Iterator<Item = T> + Send + 'static>(
+        &self,
+        metadata: &MetadataMap,
+        stale: bool,
+        copy: impl FnOnce(&Store, v1::Header) -> (v1::Header, I) + Send + 'static,
+        message: impl Fn(v1::Header, Vec<T>) -> M + Send + 'static,
+    ) -> Answer<Streamed<M>> {
+        let permit = Arc::clone(&self.exports).try_acquire_owned();
+        let permit = permit.map_err(|_| status::overloaded("exports at a time", EXPORTS_MAX))?;
+        let header = self.header(metadata, stale).await?;
+        let (header, items) = self.stored(move |store| Ok(copy(store, header))).await?;
+        let mut parts = chunks(items, ITEMS_PER_MESSAGE);
+        // The first message is sent even without items: it has the header.
+        let first = parts.next().unwrap_or_default();
+        let messages = std::iter::once(first).chain(parts).map(move |items| message(header.clone(), items));
+        Ok(Response::new(Box::pin(backpressure::stream(messages, permit, PATIENCE))))
+    }
+}
+
+/// The header of what is read from this ledger.
+fn at(header: v1::Header, ledger: &Ledger) -> v1::Header {
+    let clock = ledger.tables().clock();
+    v1::Header { revision: clock.revision, time: time(clock.time), ..header }
+}
+
+/// The commands of a request.
+fn commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
+    let number = request.commands.len();
+    if number == 0 || number > COMMANDS_MAX {
+        return Err(Invalid::new("commands", format!("{number} items"), format!("1 to {COMMANDS_MAX} items")));
+    }
+    let source = match request.source.as_str() {
+        "" => Source::Api,
+        _ => Source::from_message(request.source).within("source")?,
+    };
+    if source == Source::Kubernetes {
+        // The bridge proposes inside the process. Accepted from outside, this source would let a client pose as the
+        // bridge.
+        return Err(Invalid::new("source", source, "api, or manifests: and a name"));
+    }
+    let actions: Vec<Action> = Wire::from_message(request.commands).within("commands")?;
+    let command = |action| Command { source: source.clone(), only_in_term: None, action };
+    Ok(actions.into_iter().map(command).collect())
+}
+
+/// The kind of pools that a command names without one: ExternalIPPools if one of the names is theirs alone.
+fn kind_of(ledger: &Ledger, names: &[String]) -> PoolKind {
+    let is =
+        |kind, name: &String| ledger.tables().pools().contains_key(&PoolId { kind, name: Name::from(name.as_str()) });
+    let external = |name| is(PoolKind::ExternalIpPool, name) && !is(PoolKind::IpPool, name);
+    if names.iter().any(external) { PoolKind::ExternalIpPool } else { PoolKind::IpPool }
+}
+
+/// Whether an action may have an address chosen, or take one from a StatefulSet that is not known yet.
+fn chooses(action: &Action) -> bool {
+    matches!(action, Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_))
+}
+
+#[tonic::async_trait]
+impl<R: Replica> Service for LedgerService<R> {
+    async fn propose(&self, request: Request<v1::ProposeRequest>) -> Answer<v1::ProposeResponse> {
+        let (metadata, extensions, mut request) = request.into_parts();
+        let caller = Caller::of(&extensions);
+        let store = self.replica.store();
+        for command in &mut request.commands {
+            if let Some(v1::command::Action::Grant(grant)) = &mut command.action
+                && grant.kind.is_empty()
+            {
+                grant.kind = store.read(|ledger| kind_of(ledger, &grant.pools)).to_message();
+            }
+        }
+        let commands = commands(request).map_err(status::invalid)?;
+        let (adopts, new) = store.read(|ledger| {
+            // This replica may lag: it then reports an object as created that was there before.
+            let is_new = |object| ledger.recorded(&object).is_none();
+            let new = commands.iter().map(|command| answer::declared(&command.action).is_some_and(is_new));
+            (ledger.tables().adoption().is_some(), new.collect::<Vec<bool>>())
+        });
+        if self.bridged && !adopts && commands.iter().any(|command| chooses(&command.action)) {
+            // Once the adoption has begun, the ledger itself refuses such commands until it ends.
+            return Err(status::refused("the objects of the Kubernetes API are not adopted yet: try again later"));
+        }
+        if commands.iter().any(|command| matches!(command.action, Action::PutSettings(_))) {
+            caller.must_be(Role::Admin, "a change of settings")?;
+        }
+        let actions: Vec<Action> = commands.iter().map(|command| command.action.clone()).collect();
+        let objects = actions.iter().map(answer::subject).map(|(kind, name)| format!("{kind} {name}"));
+        let audit = Audit::begin(caller, "Propose", objects.collect());
+        let proposed = self.replica.propose(commands, deadline(&metadata)).await;
+        let proposed = proposed.map_err(|error| status::propose(&error))?;
+        let results = actions.iter().zip(new).zip(&proposed.outcomes);
+        let results: Vec<_> = results.map(|((action, new), outcome)| answer::result(action, new, outcome)).collect();
+        audit.end(results.iter().map(|result| result.result.as_str()), Some(proposed.index));
+        let revision = results.iter().map(|result| result.revision).max().unwrap_or(0);
+        Ok(Response::new(v1::ProposeResponse { index: proposed.index, revision, results }))
+    }
+
+    async fn list_pools(&self, request: Request<v1::ListPoolsRequest>) -> Answer<v1::ListPoolsResponse> {
+        let (metadata, _, v1::ListPoolsRequest { read, kind, name }) = request.into_parts();
+        let list = |ledger: &Ledger, part: &Part| lists::pools(ledger, part, &kind, &name);
+        let (header, items, next_page_token) = self.list(&metadata, read, list).await?;
+        Ok(Response::new(v1::ListPoolsResponse { header, items, next_page_token }))
+    }
+
+    async fn list_addresses(&self, request: Request<v1::ListAddressesRequest>) -> Answer<v1::ListAddressesResponse> {
+        let (metadata, _, v1::ListAddressesRequest { read, of }) = request.into_parts();
+        let of = subjects(of)?;
+        let list = |ledger: &Ledger, part: &Part| lists::addresses(ledger, part, &of);
+        let (header, items, next_page_token) = self.list(&metadata, read, list).await?;
+        Ok(Response::new(v1::ListAddressesResponse { header, items, next_page_token }))
+    }
+
+    async fn list_reservations(
+        &self,
+        request: Request<v1::ListReservationsRequest>,
+    ) -> Answer<v1::ListReservationsResponse> {
+        let (metadata, _, v1::ListReservationsRequest { read, namespace, name }) = request.into_parts();
+        let list = |ledger: &Ledger, part: &Part| lists::reservations(ledger, part, &namespace, &name);
+        let (header, items, next_page_token) = self.list(&metadata, read, list).await?;
+        Ok(Response::new(v1::ListReservationsResponse { header, items, next_page_token }))
+    }
+
+    async fn list_egresses(&self, request: Request<v1::ListEgressesRequest>) -> Answer<v1::ListEgressesResponse> {
+        let (metadata, extensions, request) = request.into_parts();
+        Caller::of(&extensions).may_ask_about(Some(&*request.node).filter(|node| !node.is_empty()))?;
+        let list = |ledger: &Ledger, part: &Part| Ok(lists::egresses(ledger, part, &request));
+        let (header, items, next_page_token) = self.list(&metadata, request.read.clone(), list).await?;
+        Ok(Response::new(v1::ListEgressesResponse { header, items, next_page_token }))
+    }
+
+    async fn list_nodes(&self, request: Request<v1::ListNodesRequest>) -> Answer<v1::ListNodesResponse> {
+        let (metadata, _, v1::ListNodesRequest { read, name }) = request.into_parts();
+        let list = |ledger: &Ledger, part: &Part| Ok(lists::nodes(ledger, part, &name));
+        let (header, items, next_page_token) = self.list(&metadata, read, list).await?;
+        Ok(Response::new(v1::ListNodesResponse { header, items, next_page_token }))
+    }
+
+    async fn list_attachments(
+        &self,
+        request: Request<v1::ListAttachmentsRequest>,
+    ) -> Answer<v1::ListAttachmentsResponse> {
+        let (metadata, extensions, v1::ListAttachmentsRequest { read, node }) = request.into_parts();
+        Caller::of(&extensions).may_ask_about(Some(&*node).filter(|node| !node.is_empty()))?;
+        let list = |ledger: &Ledger, part: &Part| lists::attachments(ledger, part, &node);
+        let (header, attachments, next_page_token) = self.list(&metadata, read, list).await?;
+        Ok(Response::new(v1::ListAttachmentsResponse { header, attachments, next_page_token }))
+    }
+
+    async fn get_settings(&self, request: Request<v1::GetSettingsRequest>) -> Answer<v1::GetSettingsResponse> {
+        let (metadata, _, request) = request.into_parts();
+        let (header, put) = self.read(&metadata, request.read, |ledger| all(ledger.tables().settings())).await?;
+        Ok(Response::new(v1::GetSettingsResponse { header, settings: put.to_message().settings }))
+    }
+
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
+        let (metadata, _, v1::ExplainRequest { read, what, kind }) = request.into_parts();
+        let question = Question::of(what.clone(), kind.clone()).map_err(status::invalid)?;
+        let (header, items) = self.read(&metadata, read, |ledger| question.answer(ledger)).await?;
+        if items.is_empty() {
+            question.check_address().map_err(status::invalid)?;
+            let kind = if kind.is_empty() { "object, address or owner" } else { &kind };
+            return Err(status::not_found(kind, &what));
+        }
+        Ok(Response::new(v1::ExplainResponse { header, items }))
+    }
+
+    async fn history(&self, request: Request<v1::HistoryRequest>) -> Answer<v1::HistoryResponse> {
+        let (metadata, _, v1::HistoryRequest { read, of }) = request.into_parts();
+        let part = Part::of(read.clone().unwrap_or_default()).map_err(status::invalid)?;
+        let of = required("of", of).and_then(|of| history::subject(of).within("of")).map_err(status::invalid)?;
+        let before = history::before(&part).map_err(status::invalid)?;
+        let (header, ()) = self.read(&metadata, read, |_| ()).await?;
+        let limit = part.size + 1;
+        let read = move |store: &Store| Ok((history::intervals(store, &of, before, limit)?, store.history_extent()));
+        let (found, extent) = self.stored(read).await?;
+        let (items, next_page_token) = part.fill(found.iter().map(history::item));
+        let oldest_revision = if extent.count() == 0 { 0 } else { extent.first };
+        Ok(Response::new(v1::HistoryResponse { header, items, next_page_token, oldest_revision }))
+    }
+
+    type ExportStream = Streamed<v1::ExportResponse>;
+
+    async fn export(&self, request: Request<v1::ExportRequest>) -> Answer<Self::ExportStream> {
+        let (metadata, _, v1::ExportRequest { read, rows }) = request.into_parts();
+        let copy = move |store: &Store, header: v1::Header| {
+            let (header, copied) = export::rows(store, |ledger| at(header, ledger));
+            let items = export::items(copied, rows, &header.cluster_id);
+            (header, items)
+        };
+        let message = |header, items| v1::ExportResponse { header: Some(header), items };
+        self.stream(&metadata, read.is_some_and(|read| read.stale), copy, message).await
+    }
+
+    type DeclarationsStream = Streamed<v1::DeclarationsResponse>;
+
+    async fn declarations(&self, request: Request<v1::DeclarationsRequest>) -> Answer<Self::DeclarationsStream> {
+        let copy = |store: &Store, header: v1::Header| {
+            store.read(|ledger| (at(header, ledger), export::declarations(ledger).into_iter()))
+        };
+        let adoption = self.replica.store().read(|ledger| ledger.tables().adoption().map(|row| row.mode.to_string()));
+        let message =
+            move |header, items| v1::DeclarationsResponse { header: Some(header), items, follows: adoption.clone() };
+        self.stream(request.metadata(), false, copy, message).await
+    }
+
+    type WatchStream = Streamed<v1::WatchResponse>;
+
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Answer<Self::WatchStream> {
+        let (metadata, extensions, request) = request.into_parts();
+        let (caller, of) = (Caller::of(&extensions), subjects(request.of)?);
+        if of.is_empty() {
+            caller.may_ask_about(None)?;
+        }
+        for subject in &of {
+            caller.may_ask_about(if let Subject::Node(name) = subject { Some(name) } else { None })?;
+        }
+        let permit = Arc::clone(&self.watches).try_acquire_owned();
+        let permit = permit.map_err(|_| status::overloaded("watches at a time", WATCHES_MAX))?;
+        let (_, newest) = self.read(&metadata, None, |ledger| ledger.tables().clock().revision).await?;
+        let after = request.after_revision.unwrap_or(newest);
+        if after > newest {
+            let allowed = format!("at most {newest}, the group's revision");
+            return Err(status::invalid(Invalid::new("after_revision", after, allowed)));
+        }
+        let feed = Feed::new(self.replica.store(), self.replica.subscribe(), self.stopping.clone(), of);
+        Ok(Response::new(Box::pin(feed.start(after, permit).await?)))
+    }
+}
+
+/// What the field `of` names.
+fn subjects(of: Vec<v1::Reference>) -> Result<Vec<Subject>, Status> {
+    let read = |(at, of): (usize, v1::Reference)| Subject::of(of).within(&format!("of[{at}]"));
+    of.into_iter().enumerate().map(read).collect::<Result<_, _>>().map_err(status::invalid)
+}
+
+/// The settings in force, as they would be put.
+fn all(settings: &Settings) -> PutSettings {
+    PutSettings {
+        policy: Some(settings.policy),
+        default_capacity: Some(settings.default_capacity),
+        history_rows: Some(settings.history_rows),
+        history_age: Some(settings.history_age),
+        max_replicas: Some(settings.max_replicas),
+        unready_share: Some(settings.unready_share),
+        entry_changes: Some(settings.entry_changes),
+        rules_hold: Some(settings.rules_hold),
+        lost_pod_age: Some(settings.lost_pod_age),
+        force: false,
+    }
+}

@@ -1,0 +1,227 @@
+//! The gRPC services of a replica.
+//!
+//! They turn requests into commands and reads of the ledger, and results into messages. The ledger alone decides.
+//! Each call ends by its deadline, and everything that a client can make large is bounded.
+
+mod agents;
+mod backpressure;
+mod cluster;
+mod connections;
+mod deadline;
+mod disk_reads;
+mod explain;
+mod explain_address;
+mod export;
+mod filter;
+mod gateway;
+mod history;
+mod kubernetes;
+mod ledger;
+mod lists;
+mod lost_pods;
+mod node;
+mod page;
+mod replica;
+mod status;
+mod usage;
+mod views;
+mod watch;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::middleware;
+use futures::future::BoxFuture;
+use holdfast_api::FILE_DESCRIPTOR_SET;
+use holdfast_api::connection::WINDOW_BYTES;
+use holdfast_api::tls::Credentials;
+use holdfast_api::v1::agent_server::AgentServer;
+use holdfast_api::v1::cluster_server::ClusterServer;
+use holdfast_api::v1::gateway_server::GatewayServer;
+use holdfast_api::v1::ledger_server::LedgerServer;
+use holdfast_raft::Node;
+use tokio::net::TcpListener;
+use tokio::sync::watch::{Receiver, channel};
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tonic_health::server::HealthReporter;
+
+pub use crate::auth as access;
+use crate::auth::Guard;
+use agents::AgentService;
+use cluster::ClusterService;
+pub use connections::raise_open_files;
+use gateway::GatewayService;
+pub use holdfast_egress::{Gateway, GatewayOptions, LEASE_MAX};
+pub use kubernetes::Kubernetes;
+use ledger::LedgerService;
+pub use lost_pods::lost_pod_addresses;
+pub use replica::Replica;
+pub use usage::{Census, Waiters};
+
+/// Calls in progress on one connection.
+const CALLS_PER_CONNECTION: u32 = 1_024;
+/// A silent connection is asked for a sign of life this often, and closed after as long again.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// How long calls in progress may go on once the server is to stop.
+pub const GRACE: Duration = Duration::from_secs(8);
+/// How often we look whether the replica is ready.
+const READY_CHECK: Duration = Duration::from_secs(1);
+
+/// Why a server ended by itself.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The listener could not go on.
+    #[error("serving gRPC: {0}")]
+    Transport(#[from] tonic::transport::Error),
+    /// The reflection service does not take the descriptors.
+    #[error("the descriptors of the contract: {0}")]
+    Descriptors(#[from] tonic_reflection::server::Error),
+}
+
+/// How a server proves who it is, and knows its clients.
+#[derive(Clone)]
+pub struct Security {
+    /// The certificate of the replica, and the authorities of its clients.
+    pub credentials: Arc<Credentials>,
+    /// Who may call what.
+    pub guard: Arc<Guard>,
+}
+
+/// Serves a replica on a listener, to clients and to the other replicas, until `shutdown` resolves; then
+/// lets calls in progress come to an end.
+///
+/// `kubernetes`: the bridge beside the replica, if there is one. `security`: without it, connections are in plain text,
+/// and whoever reaches the listener may do everything.
+///
+/// The futures are boxed, so that the server is compiled here, and not again for each caller.
+pub fn serve(
+    node: Node,
+    kubernetes: Option<Kubernetes>,
+    security: Option<Security>,
+    listener: TcpListener,
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(serve_node(node, kubernetes, security, listener, shutdown))
+}
+
+async fn serve_node(
+    node: Node,
+    kubernetes: Option<Kubernetes>,
+    security: Option<Security>,
+    listener: TcpListener,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), ServeError> {
+    let peers = node.peer_service();
+    let agents = AgentServer::new(AgentService::new(node.clone(), kubernetes.clone()));
+    let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
+    let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
+    let more = |routes: Routes| routes.add_service(peers).add_service(agents).add_service(GatewayServer::new(gateway));
+    // The streams of agents never end by themselves. They end with `leading`.
+    let shutdown = async {
+        tokio::select! {
+            () = shutdown => {}
+            () = leading => {}
+        }
+    };
+    serve_replica(node, kubernetes, security, more, listener, shutdown).await
+}
+
+/// Serves any replica, with more services than those of the contract.
+async fn serve_replica<R: Replica>(
+    replica: R,
+    kubernetes: Option<Kubernetes>,
+    security: Option<Security>,
+    more: impl FnOnce(Routes) -> Routes,
+    listener: TcpListener,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), ServeError> {
+    let (stop, stopping) = channel(false);
+    let (health, health_service) = tonic_health::server::health_reporter();
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .build_v1()?;
+    let name = replica.status().await.name;
+    let (credentials, guard) = security.map(|Security { credentials, guard }| (credentials, guard)).unzip();
+    let routes = Routes::new(LedgerServer::new(LedgerService::new(
+        replica.clone(),
+        name,
+        kubernetes.is_some(),
+        stopping.clone(),
+    )))
+    .add_service(ClusterServer::new(ClusterService::new(replica.clone(), kubernetes, credentials.clone())))
+    .add_service(health_service)
+    .add_service(reflection);
+    // The guard comes before this, so that those whom it refuses make no spans.
+    let mut routes = crate::traces::traced(more(routes));
+    if let Some(guard) = guard {
+        let guarded = routes.into_axum_router().layer(middleware::from_fn_with_state(guard, crate::auth::guard));
+        routes = Routes::from(guarded);
+    }
+    let incoming = connections::incoming(listener, credentials, stopped(stopping.clone()));
+    let answering = Server::builder()
+        .max_concurrent_streams(CALLS_PER_CONNECTION)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE))
+        .add_routes(routes)
+        // tonic 0.14 stops at the end of `incoming`, and does so gracefully only if it was given a signal.
+        .serve_with_incoming_shutdown(incoming, std::future::pending());
+    let reporting = tokio::spawn(report_health(replica, health, stopping.clone()));
+    let ended = tokio::select! {
+        ended = async {
+            let (ended, ()) = tokio::join!(answering, async {
+                shutdown.await;
+                stop.send_replace(true);
+            });
+            ended
+        } => ended,
+        // Clients that keep their calls open beyond the grace are cut off.
+        () = async {
+            stopped(stopping).await;
+            tokio::time::sleep(GRACE).await;
+        } => Ok(()),
+    };
+    reporting.abort();
+    Ok(ended?)
+}
+
+async fn stopped(mut stopping: Receiver<bool>) {
+    // An error means that the sender is gone, and with it the server.
+    drop(stopping.wait_for(|stopping| *stopping).await);
+}
+
+/// Says whether the services serve: while the replica is ready, and not once it stops.
+async fn report_health<R: Replica>(replica: R, health: HealthReporter, stopping: Receiver<bool>) {
+    set_serving(&health, false).await;
+    let follow = async {
+        let mut serving = false;
+        loop {
+            let ready = replica.ready(Instant::now() + READY_CHECK).await.is_ok();
+            if ready != serving {
+                set_serving(&health, ready).await;
+                serving = ready;
+            }
+            // The replica may be ready at once: look again after a pause.
+            tokio::time::sleep(if serving { READY_CHECK } else { READY_CHECK / 10 }).await;
+        }
+    };
+    tokio::select! {
+        () = follow => {}
+        () = stopped(stopping) => {}
+    }
+    set_serving(&health, false).await;
+}
+
+async fn set_serving(health: &HealthReporter, serving: bool) {
+    use tonic_health::ServingStatus::{NotServing, Serving};
+    let status = if serving { Serving } else { NotServing };
+    for service in ["", "holdfast.v1.Ledger", "holdfast.v1.Cluster"] {
+        health.set_service_status(service, status).await;
+    }
+}

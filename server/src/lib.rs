@@ -1,0 +1,31 @@
+//! A controller replica: `holdfast serve`, its configuration, and the services around the Raft node.
+//!
+//! This crate must never know the CLI's subcommands or the node agent.
+//!
+//! | module | has |
+//! |---|---|
+//! | [`wire`] | conversion between protobuf messages and the ledger's types |
+//! | [`auth`] | authentication, authorization, and the audit log |
+//! | [`traces`], [`logging`] | OTLP traces, and logs |
+//! | [`grpc`] | the gRPC services |
+//! | [`archive`] | backups of snapshots and the log to a directory or S3 |
+//! | `metrics` | `/metrics`, `/livez` and `/readyz` |
+//! | [`kubeconfig`], [`bridge`] | the Kubernetes client, and the Kubernetes bridge of a replica |
+//! | `security`, [`config`] | certificates and roles from files; flags, variables and the configuration file |
+//! | [`serve`] | runs all of it |
+
+pub mod archive;
+pub mod auth;
+pub mod bridge;
+pub mod config;
+mod error;
+pub mod grpc;
+pub mod kubeconfig;
+pub mod logging;
+mod metrics;
+mod security;
+pub mod serve;
+pub mod traces;
+pub mod wire;
+
+pub use error::Error;

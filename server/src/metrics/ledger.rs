@@ -1,0 +1,51 @@
+//! The metrics of the ledger.
+
+#![allow(clippy::cast_precision_loss, reason = "Prometheus keeps every number as a float")]
+
+use holdfast_statemachine::ledger::Usage;
+use holdfast_statemachine::{PoolId, Store};
+
+use super::scrape::{Gauges, Scrape};
+use crate::grpc::{Census, lost_pod_addresses};
+
+/// The most pools, and the most Nodes, that have series of their own. The fullest have, so that alerts see them.
+const NAMED_MAX: usize = 1_000;
+
+/// Adds the counts of a ledger. This may read from disk.
+pub fn add(scrape: &mut Scrape, store: &Store) {
+    let Census { mut pools, mut nodes, waiting, unplaced } = Census::of(store);
+    let omitted = |all: usize| all.saturating_sub(NAMED_MAX) as f64;
+    scrape.gauges("omitted_objects", "kind", [("pool", omitted(pools.len())), ("node", omitted(nodes.len()))]);
+    pools.truncate(NAMED_MAX);
+    nodes.truncate(NAMED_MAX);
+    add_pools(scrape, &pools);
+    let carried = nodes.iter().map(|(name, (carried, _))| (&**name, f64::from(*carried)));
+    scrape.gauges("node_egress_addresses", "node", carried);
+    let capacities = nodes.iter().map(|(name, (_, capacity))| (&**name, f64::from(*capacity)));
+    scrape.gauges("node_egress_capacity", "node", capacities);
+    scrape.gauges("waiting", "kind", waiting.iter().map(|it| (it.kind, it.count as f64)));
+    scrape.gauges("waiting_longest_seconds", "kind", waiting.iter().map(|it| (it.kind, it.longest.as_secs_f64())));
+    scrape.gauges("unplaced_egress_addresses", "reason", unplaced.into_iter().map(|(why, count)| (why, count as f64)));
+    scrape.gauge("grants", store.read(|ledger| ledger.tables().grants().len()) as f64);
+    scrape.gauge("attachments", store.read(|ledger| ledger.tables().attachments().len()) as f64);
+    scrape.gauge("agents", store.read(|ledger| ledger.tables().agents().len()) as f64);
+    scrape.gauge("lost_pod_addresses", lost_pod_addresses(store) as f64);
+    scrape.gauge("ledger_bytes", store.disk_bytes().map_or(f64::NAN, |bytes| bytes as f64));
+}
+
+fn add_pools(scrape: &mut Scrape, pools: &[(PoolId, Usage)]) {
+    let (sizes, runs, addresses) = (Gauges::default(), Gauges::default(), Gauges::default());
+    for (id, usage) in pools {
+        let pool = vec![("pool", id.to_string())];
+        sizes.get_or_create(&pool).set(usage.total as f64);
+        runs.get_or_create(&pool).set(usage.largest_free_run as f64);
+        for (state, count) in
+            [("used", usage.used), ("kept", usage.closed), ("free", usage.free), ("cooling", usage.cooling)]
+        {
+            addresses.get_or_create(&vec![("pool", id.to_string()), ("state", state.to_owned())]).set(count as f64);
+        }
+    }
+    scrape.add("pool_size", sizes);
+    scrape.add("pool_largest_free_run", runs);
+    scrape.add("pool_addresses", addresses);
+}

@@ -1,0 +1,106 @@
+//! Metrics and health of a replica over HTTP.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `list.yaml` | lists all metrics and alerts; their page, the dashboards and the rules are generated from it |
+//! | `scrape` | makes one answer of `/metrics`, with the help of that list |
+//! | `replica`, `ledger`, `bridge` | give it their numbers |
+//! | `readiness` | makes the answers of `/readyz` |
+
+mod bridge;
+mod ledger;
+mod readiness;
+mod replica;
+mod scrape;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use holdfast_api::tls::Credentials;
+use holdfast_raft::{Node, Status};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tracing::info;
+
+use crate::archive::Progress;
+use crate::grpc::Kubernetes;
+use readiness::Readiness;
+use scrape::Scrape;
+
+/// One scrape at a time. The port is open to anybody, and the threads that count also apply entries.
+static TURN: Semaphore = Semaphore::const_new(1);
+
+/// What the answers are made from.
+#[derive(Clone)]
+pub struct Observed {
+    pub node: Node,
+    /// Its bridge, if it has one.
+    pub kubernetes: Option<Kubernetes>,
+    /// Its certificates, if it has any.
+    pub credentials: Option<Arc<Credentials>>,
+    /// Its archive, if it has one.
+    pub archive: Option<Arc<Progress>>,
+}
+
+impl Observed {
+    /// Serves `/metrics`, `/livez` and `/readyz` until the process ends.
+    pub async fn serve(self, listener: TcpListener) -> std::io::Result<()> {
+        let at = listener.local_addr()?;
+        info!(%at, "serving metrics and health");
+        let routes = Router::new()
+            .route("/metrics", get(metrics))
+            .route("/livez", get(async || "ok\n"))
+            .route("/readyz", get(ready))
+            .route("/readyz/{check}", get(one_check))
+            .with_state(self);
+        axum::serve(listener, routes).await
+    }
+
+    fn scrape(&self, status: &Status) -> String {
+        let mut scrape = Scrape::new();
+        scrape.gauge("has_leader", self.node.has_leader());
+        replica::add_status(&mut scrape, status);
+        replica::add_counted(&mut scrape, self.node.metrics());
+        ledger::add(&mut scrape, self.node.store());
+        if let Some(credentials) = &self.credentials {
+            scrape.time("certificate_expiry_timestamp_seconds", Some(credentials.expires()));
+        }
+        if let Some(archive) = &self.archive {
+            scrape.time("archive_last_success_timestamp_seconds", archive.last_success());
+            scrape.counter("archive_failures_total", archive.failures());
+        }
+        if let Some(kubernetes) = &self.kubernetes {
+            bridge::add_state(&mut scrape, &kubernetes.report.state());
+            bridge::add_work(&mut scrape, &kubernetes.report.metrics);
+            if let Some(gateway) = &kubernetes.gateway {
+                gateway.register(&mut scrape.registry);
+            }
+        }
+        scrape.text()
+    }
+}
+
+async fn metrics(State(observed): State<Observed>) -> Result<impl IntoResponse, StatusCode> {
+    let turn = TURN.acquire().await;
+    let status = observed.node.status().await;
+    let text = tokio::task::spawn_blocking(move || {
+        let text = observed.scrape(&status);
+        drop(turn);
+        text
+    });
+    let text = text.await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
+    Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text))
+}
+
+async fn ready(State(observed): State<Observed>, RawQuery(query): RawQuery) -> (StatusCode, String) {
+    let verbose = query.is_some_and(|query| query.split(['&', '=']).any(|word| word == "verbose"));
+    Readiness::of(&observed.node, observed.kubernetes.as_ref()).await.whole(verbose)
+}
+
+async fn one_check(State(observed): State<Observed>, Path(name): Path<String>) -> (StatusCode, String) {
+    Readiness::of(&observed.node, observed.kubernetes.as_ref()).await.one(&name)
+}

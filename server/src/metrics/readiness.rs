@@ -1,0 +1,119 @@
+//! The answers of `/readyz`.
+
+use std::time::{Duration, Instant};
+
+use axum::http::StatusCode;
+use holdfast_bridge::report;
+use holdfast_raft::{Node, Phase, Role};
+
+use crate::grpc::Kubernetes;
+
+/// A replica that has not heard from a leader for this long is not ready.
+const STALE: Duration = Duration::from_secs(10);
+/// How long a read index may take. The kubelet waits for 2 s.
+const READ_INDEX: Duration = Duration::from_millis(1_500);
+/// A mirror with a change that is unwritten for this long is not synced.
+const BEHIND: Duration = Duration::from_mins(1);
+/// The check that is shown and does not count. The ledger serves while the API server is away, and a leader that was
+/// not ready for that would hold up rollouts and drains without helping anybody.
+const MIRROR: &str = "mirror-synced";
+
+/// A name, and why the check fails if it does.
+type Check = (&'static str, Option<String>);
+
+/// The checks of a replica at one moment.
+pub struct Readiness {
+    checks: Vec<Check>,
+    /// What the bridge does, if there is one.
+    bridge: Option<String>,
+}
+
+impl Readiness {
+    /// Makes all checks.
+    pub async fn of(node: &Node, kubernetes: Option<&Kubernetes>) -> Readiness {
+        let read = node.read_index(Instant::now() + READ_INDEX).await;
+        let status = node.status().await;
+        let outside = match status.phase {
+            Phase::Forming { why } | Phase::Outside { why } => Some(why),
+            Phase::Member => None,
+        };
+        let is_stale = status.staleness.is_none_or(|age| age >= STALE);
+        let mut checks = vec![
+            ("member", outside),
+            ("leader-known", (!node.has_leader()).then(|| "no leader is heard".to_owned())),
+            ("up-to-date", is_stale.then(|| format!("it has not caught up within the last {} s", STALE.as_secs()))),
+            ("read-index", read.err().map(|error| error.to_string())),
+        ];
+        if let Some(kubernetes) = kubernetes {
+            checks
+                .push((MIRROR, if status.role == Role::Leader { unsynced(&kubernetes.report.state()) } else { None }));
+        }
+        Readiness { checks, bridge: kubernetes.map(Kubernetes::line) }
+    }
+
+    /// The answer of `/readyz`. A replica that is not ready always says why.
+    pub fn whole(&self, verbose: bool) -> (StatusCode, String) {
+        let is_ready = self.checks.iter().all(|(name, failed)| failed.is_none() || *name == MIRROR);
+        let mut lines: Vec<String> = Vec::new();
+        if verbose || !is_ready {
+            lines.extend(self.checks.iter().map(line));
+        }
+        if verbose {
+            lines.extend(self.bridge.iter().map(|bridge| format!("[i] {bridge}\n")));
+        }
+        (code(is_ready), lines.concat() + if is_ready { "ok\n" } else { "not ready\n" })
+    }
+
+    /// The answer of `/readyz/NAME`.
+    pub fn one(&self, name: &str) -> (StatusCode, String) {
+        if let Some(check) = self.checks.iter().find(|check| check.0 == name) {
+            return (code(check.1.is_none()), line(check));
+        }
+        let names: Vec<&str> = self.checks.iter().map(|check| check.0).collect();
+        (StatusCode::NOT_FOUND, format!("{name:?} is no check of this replica: it has {}\n", names.join(", ")))
+    }
+}
+
+fn code(passes: bool) -> StatusCode {
+    if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+}
+
+fn line((name, failed): &Check) -> String {
+    match failed {
+        None => format!("[+] {name}\n"),
+        Some(why) if *name == MIRROR => format!("[!] {name}: {why}\n"),
+        Some(why) => format!("[-] {name}: {why}\n"),
+    }
+}
+
+/// Why the Kubernetes API may not show what the leader's ledger says.
+fn unsynced(bridge: &report::State) -> Option<String> {
+    if bridge.phase != report::Phase::Working {
+        return Some("the bridge has not compared all objects with the ledger".to_owned());
+    }
+    if let Some((kind, _)) = bridge.watches.iter().find(|(_, watch)| watch.down.is_some()) {
+        return Some(format!("the watch of the kind {} is down", kind.name()));
+    }
+    let behind = bridge.behind_since?.elapsed();
+    (behind >= BEHIND).then(|| format!("a change has been unwritten for {} s", behind.as_secs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_bridge::objects::Kind;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_without_its_api_server_says_so_and_stays_ready() {
+        let report = report::Report::default();
+        report.enter(report::Phase::Working);
+        assert_eq!(unsynced(&report.state()), None);
+        report.watch_is_down(Kind::Pod, &"no route");
+        let readiness = Readiness { checks: vec![(MIRROR, unsynced(&report.state()))], bridge: None };
+        let said = "[!] mirror-synced: the watch of the kind Pod is down\nok\n";
+        assert_eq!(readiness.whole(true), (StatusCode::OK, said.to_owned()));
+        assert_eq!(readiness.one(MIRROR).0, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(readiness.one("mirror").0, StatusCode::NOT_FOUND);
+    }
+}

@@ -1,0 +1,100 @@
+//! What `holdfast serve` needs to prove who it is, and to know who calls.
+
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
+use holdfast_bridge::tokens::{NodeTokens, Tokens};
+use holdfast_raft::{Connect, Connection};
+use tokio::time::MissedTickBehavior;
+use tracing::{error, info};
+
+use crate::auth::{Bindings, Guard};
+use crate::error::Error;
+use crate::grpc::Security;
+
+/// How often files are looked at for changes. Kubernetes itself takes a minute to update those of a Secret.
+const REFRESH: Duration = Duration::from_secs(2);
+
+/// The configuration of TLS and roles.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecurityConfig {
+    /// The certificate and key of this replica.
+    pub own: KeyPairFiles,
+    /// The authorities of replicas and clients.
+    pub authorities: PathBuf,
+    /// The group that the certificates of replicas name.
+    pub replicas: String,
+    /// The file of roles, if there is one.
+    pub roles: Option<PathBuf>,
+}
+
+impl SecurityConfig {
+    /// Reads all files.
+    pub fn read(&self, tokens: Option<Tokens>, node_tokens: Option<NodeTokens>) -> Result<Security, Error> {
+        let files = CredentialFiles { authorities: self.authorities.clone(), own: Some(self.own.clone()) };
+        let credentials = Credentials::read(files).map_err(|error| Error::Config(error.to_string()))?;
+        let guard =
+            Guard { replicas: self.replicas.clone(), bindings: RwLock::new(self.bindings()?), tokens, node_tokens };
+        Ok(Security { credentials: Arc::new(credentials), guard: Arc::new(guard) })
+    }
+
+    fn bindings(&self) -> Result<Bindings, Error> {
+        let read = self.roles.as_deref().map(Bindings::read).transpose();
+        read.map(Option::unwrap_or_default).map_err(|error| Error::Config(error.to_string()))
+    }
+
+    /// Reads the files and the keys of tokens again whenever they change, until the future is dropped. After an error,
+    /// what was read before stays in use.
+    pub async fn refresh(self, security: Security) {
+        let keys = async {
+            if let Some(node_tokens) = &security.guard.node_tokens {
+                node_tokens.refresh().await;
+            }
+        };
+        futures::future::join(self.refresh_files(&security), keys).await;
+    }
+
+    async fn refresh_files(&self, security: &Security) {
+        let mut ticks = tokio::time::interval(REFRESH);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let (config, security) = (self.clone(), security.clone());
+            // A panic ends one look at the files, and the next follows.
+            drop(tokio::task::spawn_blocking(move || config.refresh_once(&security)).await);
+        }
+    }
+
+    fn refresh_once(&self, security: &Security) {
+        match security.credentials.refresh() {
+            Ok(true) => info!("new connections use the new certificates"),
+            Ok(false) => {}
+            Err(error) => error!(%error, "the new certificates cannot be used; the former ones stay in use"),
+        }
+        match self.bindings() {
+            Ok(bindings) => {
+                let mut current = security.guard.bindings.write().unwrap_or_else(PoisonError::into_inner);
+                if *current != bindings {
+                    *current = bindings;
+                    info!("the roles have changed");
+                }
+            }
+            Err(error) => error!(%error, "the new roles cannot be used; the former ones stay in use"),
+        }
+    }
+}
+
+/// TLS over `below` to the other replicas. Their certificates must name the same group as this one's.
+pub fn to_replicas(security: &Security, below: Connect) -> Connect {
+    let security = security.clone();
+    Connect::new(move |address| {
+        let (security, below) = (security.clone(), below.clone());
+        Box::pin(async move {
+            let stream = below.open(address.clone()).await?;
+            let stream = security.credentials.secure(stream, &address, Some(&security.guard.replicas)).await?;
+            Ok(Box::new(stream) as Box<dyn Connection>)
+        })
+    })
+}

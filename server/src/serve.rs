@@ -1,0 +1,207 @@
+//! `holdfast serve`: one replica.
+
+use std::time::{Duration, Instant};
+
+use holdfast_bridge::session::Unfit;
+use holdfast_raft::{Node, ReadError};
+use holdfast_statemachine::command::PutSettings;
+use holdfast_statemachine::row::Settings;
+use holdfast_statemachine::{Action, Command, Source};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tracing::{error, info, warn};
+
+use crate::archive::Archiver;
+use crate::bridge::Bridge;
+use crate::config::{self, Config, Flags, Seed};
+use crate::error::Error;
+use crate::grpc;
+use crate::logging;
+use crate::metrics::Observed;
+use crate::security::to_replicas;
+use crate::traces::Exporter;
+
+/// How long handing over and finishing what is in flight may take.
+const SHUTDOWN: Duration = Duration::from_secs(12);
+// Together with the server's grace period, this must stay below the 30 s after which Kubernetes kills a Pod.
+const _: () = assert!(SHUTDOWN.as_secs() + grpc::GRACE.as_secs() <= 20);
+/// How long one attempt at the settings may take.
+const ATTEMPT: Duration = Duration::from_secs(10);
+
+/// Runs a replica until a signal stops it, or until it cannot go on.
+pub async fn run(flags: Flags) -> Result<(), Error> {
+    let config = Config::load(flags)?;
+    logging::start(config.log_format, &config.log_level)?;
+    let traces = config.otlp_endpoint.as_ref().map(|collector| Exporter::start(collector, &config.node.name));
+    let _traces = traces.transpose().map_err(|error| Error::Config(format!("otlp-endpoint: {error}")))?;
+    grpc::raise_open_files();
+    let mut signals = Signals::listen()?;
+    let listener = TcpListener::bind(&config.listen)
+        .await
+        .map_err(|error| Error::Replica(format!("listen: {}: {error}", config.listen)))?;
+    let metrics = match &config.metrics_listen {
+        Some(at) => {
+            let bound = TcpListener::bind(at).await;
+            Some(bound.map_err(|error| Error::Replica(format!("metrics-listen: {at}: {error}")))?)
+        }
+        None => None,
+    };
+    let bridge = match config.kubernetes {
+        Some(options) => Some(Bridge::find(options, config.gateway).await?),
+        None => None,
+    };
+    let kubernetes = bridge.as_ref().map(Bridge::status);
+    let name = config.node.name.clone();
+    let mut node_config = config.node;
+    let tokens = bridge.as_ref().map(Bridge::tokens);
+    let node_tokens = bridge.as_ref().map(|bridge| bridge.node_tokens(&node_config.data_dir));
+    let security = config.security.as_ref().map(|files| files.read(tokens, node_tokens)).transpose()?;
+    if let Some(security) = &security {
+        node_config.connect = to_replicas(security, node_config.connect.clone());
+    } else if !config::is_loopback(&config.listen) {
+        warn!(listen = %config.listen, "connections are in plain text: whoever reaches this port may do everything");
+    }
+    let node = Node::start(node_config).await.map_err(|error| Error::Replica(error.to_string()))?;
+    info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), "started");
+    let (stop, mut stopping) = watch::channel(false);
+    // An error means that the sender is gone, which also stops the server.
+    let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
+    let mut serving = tokio::spawn(grpc::serve(node.clone(), kubernetes.clone(), security.clone(), listener, stopped));
+    let credentials = security.as_ref().map(|security| security.credentials.clone());
+    let refreshed = config.security.zip(security).map(|(files, security)| tokio::spawn(files.refresh(security)));
+    let archive = config.archive.map(|options| Archiver::spawn(node.clone(), options));
+    let observed = Observed { node: node.clone(), kubernetes, credentials, archive };
+    let observed = tokio::spawn(serve_metrics(observed, metrics));
+    let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
+    let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed));
+    let ended = tokio::select! {
+        name = signals.next() => {
+            info!(signal = name, "stopping");
+            Ok(())
+        }
+        failed = node.fatal() => Err(failed.to_string()),
+        unfit = &mut bridged => Err(match unfit {
+            Ok(unfit) => unfit.to_string(),
+            Err(failed) => failed.to_string(),
+        }),
+        served = &mut serving => Err(match served {
+            Ok(Ok(())) => "the server ended".to_owned(),
+            Ok(Err(failed)) => failed.to_string(),
+            Err(failed) => failed.to_string(),
+        }),
+    };
+    seeding.abort();
+    bridged.abort();
+    observed.abort();
+    if let Some(refreshed) = refreshed {
+        refreshed.abort();
+    }
+    if let Err(why) = ended {
+        error!(why, "this replica cannot go on");
+        return Err(Error::Replica(why));
+    }
+    // The server ends last: the other replicas must reach this one while it hands over its lead.
+    node.shutdown(Instant::now() + SHUTDOWN).await;
+    stop.send_replace(true);
+    drop(serving.await);
+    info!("stopped");
+    Ok(())
+}
+
+/// Serves metrics and health, if a listener was configured. A replica goes on without them.
+async fn serve_metrics(observed: Observed, listener: Option<TcpListener>) {
+    if let Some(listener) = listener
+        && let Err(failed) = observed.serve(listener).await
+    {
+        error!(%failed, "metrics and health are no longer served");
+    }
+}
+
+/// Runs the bridge, if there is one. It ends only if the API server lacks what its mode needs and the group has never
+/// adopted.
+async fn run_bridge(node: Node, bridge: Option<Bridge>) -> Unfit {
+    match bridge {
+        Some(bridge) => bridge.run(node).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// The signals that ask a process to stop.
+pub struct Signals {
+    terminate: tokio::signal::unix::Signal,
+    interrupt: tokio::signal::unix::Signal,
+}
+
+impl Signals {
+    /// Listens from now on.
+    pub fn listen() -> Result<Signals, Error> {
+        Ok(Signals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+    }
+
+    /// Resolves with the signal's name when one comes.
+    pub async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        }
+    }
+}
+
+/// Logs when the replica is ready, then seeds the settings.
+async fn seed_when_ready(node: Node, name: String, seed: Seed) {
+    loop {
+        match node.ready(Instant::now() + ATTEMPT).await {
+            Ok(()) => break,
+            Err(ReadError::Stopping) => return,
+            Err(failed) => info!(replica = %name, %failed, "not ready yet"),
+        }
+    }
+    info!(replica = %name, "ready");
+    if seed.policy.is_some() || seed.default_capacity.is_some() {
+        seed_settings(node, seed).await;
+    }
+}
+
+/// Gives a newly formed group the settings of the flags. In a group that was formed before, logs whether its settings
+/// differ.
+async fn seed_settings(node: Node, seed: Seed) {
+    let mut revision = node.subscribe();
+    let mut leadership = node.leadership();
+    // The leader seeds an untouched ledger; the others wait for the ledger's first change.
+    while *revision.borrow_and_update() == 0 {
+        if leadership.borrow_and_update().is_some() {
+            let put =
+                PutSettings { policy: seed.policy, default_capacity: seed.default_capacity, ..PutSettings::default() };
+            if !differs(&node.read(|ledger| ledger.tables().settings().clone()), seed) {
+                return;
+            }
+            let command = Command { source: Source::Api, only_in_term: None, action: Action::PutSettings(put) };
+            match node.propose_here(vec![command], Instant::now() + ATTEMPT).await {
+                Ok(_) => return,
+                Err(failed) => warn!(%failed, "the settings given by flags could not be applied yet: trying again"),
+            }
+        }
+        let gone = tokio::select! {
+            changed = revision.changed() => changed.is_err(),
+            changed = leadership.changed() => changed.is_err(),
+        };
+        if gone {
+            return;
+        }
+    }
+    let settings = node.read(|ledger| ledger.tables().settings().clone());
+    if differs(&settings, seed) {
+        warn!(
+            ?settings,
+            ?seed,
+            "the settings in force differ from the flags, which count only when a group is formed: use holdfast settings \
+             set"
+        );
+    }
+}
+
+fn differs(settings: &Settings, seed: Seed) -> bool {
+    seed.policy.is_some_and(|policy| settings.policy != policy)
+        || seed.default_capacity.is_some_and(|capacity| settings.default_capacity != capacity)
+}
