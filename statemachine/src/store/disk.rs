@@ -43,6 +43,7 @@ pub(crate) struct Disk {
 impl Disk {
     /// Opens a database, or makes a new one. sled panics on some kinds of damage, which is an error here.
     pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Disk, StoreError> {
+        super::layout::claim(path)?;
         let config = sled::Config::new()
             .path(path)
             .cache_capacity(cache_bytes)

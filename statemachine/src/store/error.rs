@@ -44,6 +44,14 @@ pub enum StoreError {
         /// The newest that this build knows.
         known: Rules,
     },
+    /// The database has a layout that this build does not know. It is left as it is.
+    #[error("it has layout {found}, and this build reads layouts up to {known}: run the newer build that wrote it")]
+    Layout {
+        /// The version of its layout.
+        found: u32,
+        /// The newest that this build knows.
+        known: u32,
+    },
     /// What is stored contradicts itself.
     #[error("{0}")]
     Damaged(String),
@@ -94,7 +102,7 @@ impl StoreError {
     /// Whether the data was written by a newer build. It is left as it is then.
     pub fn is_newer(&self) -> bool {
         match self {
-            StoreError::Rules { .. } => true,
+            StoreError::Rules { .. } | StoreError::Layout { .. } => true,
             StoreError::Value { source, .. } => source.is_newer(),
             _ => false,
         }

@@ -24,6 +24,7 @@ mod index;
 mod interval;
 mod key;
 mod kind_digests;
+mod layout;
 mod locks;
 mod meta;
 mod open;

@@ -8,10 +8,10 @@ use holdfast_statemachine::codec::{self, CodecError, Kind};
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::snapshot::{self, SnapshotInfo};
 use holdfast_statemachine::store::Meta;
-use holdfast_statemachine::{Store, StoreError};
+use holdfast_statemachine::{PoolKind, Store, StoreError};
 
 use crate::damage::{grant_key, make, of_version, tamper};
-use crate::fixture::{open, options};
+use crate::fixture::{apply_all, entry, open, options, put_pool};
 
 /// Where the store's own record is.
 const META: [u8; 1] = [0];
@@ -120,4 +120,27 @@ fn a_snapshot_of_a_newer_build_is_refused() {
     assert!(refused.is_newer() && matches!(refused, StoreError::Value { .. }), "{refused}");
     assert!(store.install(&file).is_err());
     assert_eq!(store.check().unwrap(), before);
+}
+
+#[test]
+fn a_store_of_a_newer_layout_is_left_alone() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("state");
+    let store = open(&dir);
+    apply_all(&store, &[entry(1, vec![put_pool(PoolKind::IpPool, 0)])]);
+    store.flush().unwrap();
+    let meta = store.meta();
+    drop(store);
+    let [current, newer] = ["layout-1", "layout-2"].map(|name| dir.join("rows-1").join(name));
+    fs::rename(&current, &newer).unwrap();
+    let bytes = || fs::read(dir.join("rows-1/db")).unwrap();
+    let before = bytes();
+    let refused = Store::open(&dir, options()).expect_err("it is of a newer build");
+    assert!(refused.is_newer() && matches!(refused, StoreError::Layout { found: 2, known: 1 }), "{refused}");
+    assert!(bytes() == before && !current.exists());
+
+    // A database without the file has layout 1.
+    fs::remove_file(newer).unwrap();
+    assert_eq!(open(&dir).meta(), meta);
+    assert!(current.exists());
 }
