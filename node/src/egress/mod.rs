@@ -31,6 +31,8 @@ mod ruleset;
 mod session;
 mod state;
 mod streams;
+#[cfg(test)]
+mod tests;
 mod threads;
 
 pub use cleanup::cleanup;

@@ -2,6 +2,8 @@
 //!
 //! A [`Table`] says what is wanted, [`Present`] what the kernel has, and a [`Transaction`] makes the two equal at once.
 
+#[cfg(test)]
+mod listing;
 mod present;
 mod rule;
 mod table;

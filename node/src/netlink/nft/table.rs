@@ -38,7 +38,7 @@ pub enum Value {
 pub type Elements = BTreeMap<Vec<u8>, Value>;
 
 /// The kernel cannot change the kind of a set, so a set whose kind changes needs a new name.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetKind {
     Plain,
     Intervals,

@@ -1,0 +1,129 @@
+//! The Node `here`, in a cluster with the Node `there`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use holdfast_api::v1;
+use ipnet::IpNet;
+use netlink_packet_route::link::LinkFlags;
+
+use crate::egress::desired_state::DesiredState;
+use crate::egress::options::{GatewayOptions, RouteClass};
+use crate::egress::plan::Plan;
+use crate::egress::routing::Exit;
+use crate::netlink::network::{Address, Link, Network, Route};
+
+/// The index of the link to the LAN.
+pub const UPLINK: u32 = 2;
+
+pub fn ip(text: &str) -> IpAddr {
+    text.parse().expect("an address")
+}
+
+pub fn cidr(text: &str) -> IpNet {
+    text.parse().expect("a CIDR")
+}
+
+pub struct Node {
+    pub options: GatewayOptions,
+    pub desired: DesiredState,
+    pub network: Network,
+    exits: BTreeMap<IpAddr, Exit>,
+}
+
+impl Node {
+    /// Its Pods are behind a bridge of their own, as with flannel.
+    pub fn routed() -> Node {
+        let mut node = Node::with_uplink("eth0", "");
+        node.link(3, "cni0", "bridge", &["10.244.1.1/24", "fd44:1::1/64"]);
+        node.desired.networks.extend([cidr("10.244.0.0/16"), cidr("fd44::/16")]);
+        node
+    }
+
+    /// Its Pods are hosts of the LAN.
+    pub fn bridged() -> Node {
+        Node::with_uplink("pods", "bridge")
+    }
+
+    fn with_uplink(name: &str, kind: &str) -> Node {
+        let options = GatewayOptions {
+            interface: None,
+            except: Vec::new(),
+            drops_unknown_pods: false,
+            keeps_without_quorum: false,
+            restart_lease: Duration::ZERO,
+            tunnel_port: 8479,
+            tunnel_vni: 7600,
+            mark_mask: 0x7f,
+            route_table: 7600,
+            rule_priority: 76,
+            hook_priority: -90,
+        };
+        let nodes = [("here", ["10.88.1.1", "fd88::1:1"]), ("there", ["10.88.2.1", "fd88::2:1"])];
+        let desired = DesiredState {
+            nodes: nodes.map(|(name, addresses)| (name.to_owned(), addresses.map(ip).to_vec())).into(),
+            networks: vec![cidr("10.96.0.0/16")],
+            pools: vec![cidr("10.88.200.0/24"), cidr("fd88::e:0/112")],
+            ..DesiredState::default()
+        };
+        let default =
+            Route { table: 254, destination: cidr("0.0.0.0/0"), gateway: Some(ip("10.88.0.1")), link: UPLINK };
+        let network = Network {
+            links: BTreeMap::new(),
+            addresses: Vec::new(),
+            main_routes: vec![default],
+            our_routes: Vec::new(),
+        };
+        let mut node = Node { options, desired, network, exits: BTreeMap::new() };
+        node.link(UPLINK, name, kind, &["10.88.1.1/16", "fd88::1:1/64"]);
+        node
+    }
+
+    /// Adds a link with addresses, and the routes to their subnets.
+    pub fn link(&mut self, index: u32, name: &str, kind: &str, addresses: &[&str]) {
+        let (name, kind, mac) = (name.to_owned(), kind.to_owned(), Some([2, 0, 0, 0, 0, index.to_le_bytes()[0]]));
+        let link = Link { name, kind, alias: String::new(), mac, mtu: 1500, master: None, flags: LinkFlags::Up };
+        self.network.links.insert(index, link);
+        for network in addresses.iter().map(|it| cidr(it)) {
+            self.network.addresses.push(Address {
+                link: index,
+                network,
+                is_global: true,
+                is_ours: false,
+                seconds_left: 0,
+            });
+            self.network.main_routes.push(Route {
+                table: 254,
+                destination: network.trunc(),
+                gateway: None,
+                link: index,
+            });
+        }
+    }
+
+    /// Lets traffic leave from an address. Epoch 0 is that of a static Egress IP.
+    pub fn host(&mut self, address: &str, epoch: u64) -> &mut v1::Assignment {
+        self.exits.insert(ip(address), Exit { link: UPLINK, way: RouteClass::DIRECT });
+        let assignment = v1::Assignment { address: address.to_owned(), epoch, ..v1::Assignment::default() };
+        self.desired.assignments.entry(ip(address)).or_insert(assignment)
+    }
+
+    /// Adds a Pod on a Node. `egress` has the IP of the Egress that selects it, and that IP's Node.
+    pub fn pod(&mut self, address: &str, node: &str, egress: Option<(&str, &str)>) {
+        let (source, egress_node) = egress.unwrap_or_default();
+        let route = v1::PodRoute {
+            address: address.to_owned(),
+            node: node.to_owned(),
+            selected: egress.is_some(),
+            source: source.to_owned(),
+            egress_node: egress_node.to_owned(),
+            ..v1::PodRoute::default()
+        };
+        self.desired.routes.insert(ip(address), route);
+    }
+
+    pub fn plan(&self) -> Plan<'_> {
+        Plan::new("here", &self.options, &self.desired, &self.network, self.exits.clone())
+    }
+}

@@ -1,0 +1,5 @@
+//! The data plane without a kernel: what it plans, and the rule sets that it would program.
+
+mod fixture;
+mod plan;
+mod ruleset;

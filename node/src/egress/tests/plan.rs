@@ -1,0 +1,105 @@
+//! Tables of what the plan decides.
+
+use super::fixture::{Node, UPLINK, cidr, ip};
+use crate::egress::plan::Verdict;
+use crate::netlink::network::Address;
+
+#[test]
+fn the_verdict_on_a_pod_follows_from_its_egress() {
+    for (why, egress, verdict) in [
+        ("no Egress selects it", None, Verdict::Bypass),
+        ("its Egress IP has no Node", Some(("", "")), Verdict::Drop),
+        ("another Node hosts its Egress IP", Some(("10.88.200.2", "there")), Verdict::Tunnel),
+        ("this Node hosts its Egress IP", Some(("10.88.200.1", "here")), Verdict::Snat(ip("10.88.200.1"))),
+        ("this Node is to host its Egress IP, and does not yet", Some(("10.88.200.3", "here")), Verdict::Drop),
+    ] {
+        for (on, is_local) in [("here", true), ("there", false)] {
+            let mut node = Node::routed();
+            node.host("10.88.200.1", 1);
+            node.pod("10.244.1.5", on, egress);
+            let plan = node.plan();
+            let pod = &plan.pods[&ip("10.244.1.5")];
+            assert_eq!((pod.verdict, pod.is_local), (verdict, is_local), "{why}, and it is {on}");
+        }
+    }
+}
+
+#[test]
+fn traffic_within_the_cluster_is_left_alone() {
+    let (mut routed, mut bridged) = (Node::routed(), Node::bridged());
+    for node in [&mut routed, &mut bridged] {
+        node.options.except = vec![cidr("192.0.2.0/24")];
+    }
+    // A bridged Pod also reaches its LAN directly.
+    for (what, destination, is_internal, is_near_when_bridged) in [
+        ("a Service", "10.96.0.10", true, true),
+        ("a Node", "10.88.2.1", true, true),
+        ("a Node by IPv6", "fd88::2:1", true, true),
+        ("an Egress IP", "10.88.200.9", true, true),
+        ("an exception", "192.0.2.7", true, true),
+        ("link-local", "169.254.1.1", true, true),
+        ("multicast", "ff02::1", true, true),
+        ("another host of the LAN", "10.88.5.1", false, true),
+        ("outside", "203.0.113.1", false, false),
+        ("outside by IPv6", "2001:db8::1", false, false),
+    ] {
+        let found = [&routed, &bridged]
+            .map(Node::plan)
+            .map(|it| [it.internal, it.near].map(|set| set.contains(ip(destination))));
+        assert_eq!(found, [[is_internal; 2], [is_internal, is_near_when_bridged]], "{what}");
+    }
+}
+
+#[test]
+fn egress_ips_need_a_lease_and_no_other_address_does() {
+    let mut node = Node::routed();
+    // These pools are mistakes: one has a Node's address, and the other lies in the Pod network.
+    node.desired.pools.extend([cidr("10.88.2.0/30"), cidr("10.244.9.0/24")]);
+    node.host("198.51.100.1", 7);
+    node.host("198.51.100.2", 0);
+    let left =
+        Address { link: UPLINK, network: cidr("198.51.100.3/32"), is_global: true, is_ours: true, seconds_left: 3 };
+    node.network.addresses.push(left);
+    let fenced = node.plan().fenced();
+    for (what, address, is_fenced) in [
+        ("a free address of a pool", "10.88.200.9", true),
+        ("the same by IPv6", "fd88::e:9", true),
+        ("a hosted address whose pool is gone", "198.51.100.1", true),
+        ("a static Egress IP", "198.51.100.2", false),
+        ("an address that is still on the link", "198.51.100.3", true),
+        ("a Node's address in a pool", "10.88.2.1", false),
+        ("its neighbour in that pool", "10.88.2.2", true),
+        ("a Pod's address in a pool", "10.244.9.1", false),
+    ] {
+        assert_eq!(fenced.contains(ip(address)), is_fenced, "{what}");
+    }
+}
+
+#[test]
+fn every_link_that_leads_out_of_the_node_is_an_uplink() {
+    for (kind, addresses, is_uplink) in [
+        ("", &["172.30.0.2/24"][..], true),
+        ("bond", &["172.30.0.2/24"], true),
+        ("", &[], false),
+        ("veth", &["172.30.0.2/24"], false),
+        ("bridge", &["172.30.0.2/24"], false),
+        ("dummy", &["172.30.0.2/24"], false),
+    ] {
+        let mut node = Node::routed();
+        node.link(9, "other", kind, addresses);
+        let expected = if is_uplink { &["eth0", "other"][..] } else { &["eth0"] };
+        assert_eq!(node.plan().uplinks, expected, "{kind:?} with {addresses:?}");
+    }
+}
+
+#[test]
+fn only_a_local_pod_on_the_uplink_is_bridged() {
+    for (mut node, address, on, is_bridged) in [
+        (Node::bridged(), "10.88.1.5", "here", true),
+        (Node::bridged(), "10.88.2.5", "there", false),
+        (Node::routed(), "10.244.1.5", "here", false),
+    ] {
+        node.pod(address, on, None);
+        assert_eq!(node.plan().is_bridged(ip(address)), is_bridged, "{address}");
+    }
+}

@@ -1,0 +1,43 @@
+//! Golden rule sets. A change of what the agent programs shows as a diff of `golden/`, which `cargo xtask generate`
+//! writes. The Egress tier shows that a kernel does the right thing with them.
+
+use super::fixture::Node;
+use crate::egress::fence;
+
+#[track_caller]
+fn assert_golden(name: &str, node: &Node) {
+    let plan = node.plan();
+    let tables = [plan.inet(Some(1450)), plan.tunnel(), fence::checks(&plan.fenced(), &plan.uplinks), fence::grants()];
+    let text: String = tables.into_iter().chain(plan.bridge()).map(|table| table.to_string()).collect();
+    let path = format!("{}/src/egress/tests/golden/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    if std::env::var_os("HOLDFAST_BLESS").is_some() {
+        std::fs::write(&path, &text).expect("writes");
+    }
+    let golden = std::fs::read_to_string(&path).expect("it is checked in");
+    let difference = golden.lines().zip(text.lines()).find(|(golden, now)| golden != now);
+    assert!(golden == text, "{path} differs, first in {difference:#?}. If that is meant, run `cargo xtask generate`");
+}
+
+#[test]
+fn golden_rules_of_a_node_with_routed_pods() {
+    let mut node = Node::routed();
+    let limited = node.host("10.88.200.1", 1);
+    (limited.rate_bits_per_second, limited.burst_bits) = (8_000_000, 80_000);
+    node.host("fd88::e:1", 1);
+    node.pod("10.244.1.2", "here", None);
+    node.pod("10.244.1.3", "here", Some(("", "")));
+    node.pod("10.244.1.4", "here", Some(("10.88.200.1", "here")));
+    node.pod("fd44:1::4", "here", Some(("fd88::e:1", "here")));
+    node.pod("10.244.1.5", "here", Some(("10.88.200.2", "there")));
+    node.pod("10.244.2.6", "there", Some(("10.88.200.1", "here")));
+    assert_golden("routed", &node);
+}
+
+#[test]
+fn golden_rules_of_a_node_with_bridged_pods_that_drops_unknown_ones() {
+    let mut node = Node::bridged();
+    node.options.drops_unknown_pods = true;
+    node.pod("10.88.1.2", "here", None);
+    node.pod("10.88.1.5", "here", Some(("10.88.200.2", "there")));
+    assert_golden("bridged", &node);
+}

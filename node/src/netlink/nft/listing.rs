@@ -1,0 +1,62 @@
+//! A table as text, for the golden rule sets. Rules are listed expression by expression, like `nft --debug=netlink`.
+
+use std::fmt;
+
+use netlink_packet_core::Nla;
+use netlink_packet_netfilter::nftables::{ExpressionAttribute, Expressions, ListAttribute};
+
+use super::table::{Table, Value};
+use crate::netlink::ip::from_octets;
+
+/// Every expression works on the first register, so naming that says nothing.
+const NOISE: [&str; 5] = [
+    "SourceRegister(Reg1), ",
+    "DestinationRegister(Reg1), ",
+    ", DestinationRegister(Reg1)",
+    "DestinationRegister(Verdict), ",
+    "\"",
+];
+
+fn expression(expression: &Expressions) -> String {
+    if let Expressions::Other { expression_type, attributes } = expression {
+        let attributes = attributes.iter().map(|attribute| {
+            let mut value = vec![0; attribute.value_len()];
+            attribute.emit_value(&mut value);
+            format!("{}={}", attribute.kind(), value.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+        });
+        return format!("{expression_type}({})", attributes.collect::<Vec<_>>().join(", "));
+    }
+    let text = NOISE.iter().fold(format!("{expression:?}"), |text, noise| text.replace(noise, ""));
+    text.replace("([", "(").replace("])", ")").replace("Other(0)", "Drop").replace("Other(1)", "Accept")
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "table {:?} {}", self.id.0, self.id.1)?;
+        for (name, set) in &self.sets {
+            writeln!(f, "  set {name} {:?}", set.kind)?;
+            for (key, value) in &set.elements {
+                let key = from_octets(key).expect("only the keys of timed sets are no addresses");
+                match value {
+                    Value::None => writeln!(f, "    {key}")?,
+                    value => writeln!(f, "    {key} {value:?}")?,
+                }
+            }
+        }
+        for (name, chain) in &self.chains {
+            writeln!(f, "  chain {name}{}", chain.comment().map(|hook| format!(" {hook}")).unwrap_or_default())?;
+            for rule in &chain.rules {
+                let attributes = rule.expressions.iter().flat_map(|it| match it {
+                    ListAttribute::Element(attributes) => attributes,
+                    other => panic!("{other:?} is no expression"),
+                });
+                let expressions = attributes.filter_map(|it| match it {
+                    ExpressionAttribute::Data(data) => Some(expression(data)),
+                    _ => None,
+                });
+                writeln!(f, "    {}", expressions.collect::<Vec<_>>().join(" "))?;
+            }
+        }
+        Ok(())
+    }
+}
