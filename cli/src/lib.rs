@@ -30,7 +30,7 @@ placements are decided once, in one order, durably.";
 
 const EXAMPLES: &str = "\
 Start here:
-  holdfast dev deploy/examples     three replicas in this process, fed with a directory of manifests
+  holdfast dev --example           three replicas in this process, fed with example manifests
   holdfast reservation list        from another terminal: what each StatefulSet holds or waits for
   holdfast explain NAME            what anything holds, what it waits for, and why
   holdfast watch --after 0         every change so far and from now on, and what made it
@@ -77,7 +77,7 @@ enum Verb {
 }
 
 /// The command line, with the help that fits the name by which it was called.
-fn command() -> clap::Command {
+pub fn command() -> clap::Command {
     let command = Holdfast::command();
     if plugin::is_plugin() { plugin::for_kubectl(command, commands::EXPLAIN_USAGE) } else { command }
 }

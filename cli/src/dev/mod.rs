@@ -1,6 +1,7 @@
 //! `holdfast dev`: three replicas in one process, fed with the manifests of a directory.
 
 mod cluster;
+mod example;
 mod follow;
 mod replicas;
 
@@ -33,13 +34,17 @@ placements are decided here and written back to the cluster. A cluster that anot
 refused.
 
 Examples:
+  holdfast dev --example                         with the built-in manifests
   holdfast dev deploy/examples
   holdfast dev --kubernetes                      for the cluster of the current kubeconfig
   holdfast dev deploy/examples --once -o yaml    pools and Egresses as Kubernetes will hold them")]
 pub struct DevArgs {
     /// Directories or files of manifests
-    #[arg(required_unless_present = "kubernetes", value_name = "DIR")]
+    #[arg(required_unless_present_any = ["kubernetes", "example"], value_name = "DIR")]
     paths: Vec<PathBuf>,
+    /// Use a temporary copy of the built-in example manifests, which are those of deploy/examples
+    #[arg(long, conflicts_with_all = ["paths", "kubernetes"])]
+    example: bool,
     /// Follow the Kubernetes API of the current kubeconfig instead of files, without or beside Antrea
     #[arg(
         long,
@@ -77,7 +82,7 @@ pub struct DevArgs {
 }
 
 /// Runs until a signal; with `--once`, until everything is printed.
-pub async fn run(args: DevArgs) -> Result<(), Failure> {
+pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
     if !args.once && args.output != Format::Table {
         return Err(Failure::Usage("-o json and -o yaml need --once".to_owned()));
     }
@@ -90,6 +95,8 @@ pub async fn run(args: DevArgs) -> Result<(), Failure> {
     }
     logging::start(args.log_format, &args.log_level)?;
     holdfast_server::grpc::raise_open_files();
+    let example = args.example.then(example::unpack).transpose()?;
+    args.paths.extend(example.iter().map(|directory| directory.path().to_owned()));
     let source = Source::Manifests("dev".into());
     // A mistake in the files is reported before anything starts.
     let plan = commands::read_manifests(&args.paths, &source, args.lenient)?;

@@ -1,0 +1,35 @@
+//! The manifests of `deploy/examples`, for a binary that is installed without them.
+
+use std::io;
+
+use tempfile::TempDir;
+
+macro_rules! embedded {
+    ($($name:literal),*) => {
+        [$(($name, include_str!(concat!("../../../deploy/examples/", $name)))),*]
+    };
+}
+
+const FILES: [(&str, &str); 6] = embedded![
+    "10-namespaces.yaml",
+    "20-nodes.yaml",
+    "30-pools.yaml",
+    "40-statefulsets.yaml",
+    "50-pods.yaml",
+    "60-egresses.yaml"
+];
+
+/// Writes them into a temporary directory, where the user can edit them while `dev` runs.
+pub fn unpack() -> io::Result<TempDir> {
+    let directory = tempfile::Builder::new().prefix("holdfast-example-").tempdir()?;
+    FILES.iter().try_for_each(|(name, text)| std::fs::write(directory.path().join(name), text))?;
+    Ok(directory)
+}
+
+#[test]
+fn every_example_is_embedded() {
+    let examples = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples")).expect("a directory");
+    let mut names: Vec<_> = examples.map(|entry| entry.expect("an entry").file_name()).collect();
+    names.sort();
+    assert_eq!(names, FILES.map(|(name, _)| name));
+}
