@@ -1,6 +1,6 @@
 //! The longest entries: with many waiters, with many held addresses, and with many pools.
 //!
-//! `cargo bench --bench bounds` prints one line for each case. They are the worst cases, not usual ones.
+//! `cargo xtask bench bounds` prints one line for each case. They are the worst cases, not usual ones.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

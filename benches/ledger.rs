@@ -1,6 +1,6 @@
 //! What applying one entry costs a large ledger.
 //!
-//! `cargo bench --bench ledger`
+//! `cargo xtask bench ledger`
 
 use std::collections::BTreeMap;
 use std::hint::black_box;

@@ -1,31 +1,23 @@
 //! Measures what writes of status cost etcd and the API server while Pods change, with their budget and without it.
 //!
-//! `cargo bench --bench status_bytes -- --seconds 600`
+//! `cargo xtask bench status_bytes --seconds 600`
 //!
 //! Four pools have 2,000 addresses in use each. Pods are deleted one after the other, and kube-controller-manager makes
 //! them anew. etcd, kube-apiserver, kube-controller-manager, three replicas and this program share the machine. Before
 //! each rate etcd is compacted and all replicas start anew. kube-apiserver compacts etcd every 5 minutes, so only a run
 //! of 10 minutes shows how much etcd keeps in the end.
 
-#![allow(dead_code, unused_imports, reason = "the tests use all of it")]
-
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::Parser;
+use holdfast_e2e::harness::{Api, Fixture, Harness, Kind, PAUSE, pool, range, set};
 use kube::api::{DeleteParams, DynamicObject, ListParams};
 use kube::runtime::wait::await_condition;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-
-#[path = "../tests/it/fixtures/mod.rs"]
-mod fixtures;
-#[path = "../tests/it/kubernetes/mod.rs"]
-mod kubernetes;
-
-use kubernetes::harness::{Api, Fixture, Harness, Kind, PAUSE, pool, range, set};
 
 const POOLS: u32 = 4;
 /// How long 8,000 Pods may take to be created, and each of them to be known.
@@ -85,7 +77,7 @@ async fn main() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let config = directory.path().join("holdfast.toml");
     configure(&config, options.rates[0]);
-    let fixture = Fixture::empty().await.expect("these tests are not turned off");
+    let fixture = Fixture::empty().await;
     let mut harness = fixture.start_group(&["--config", config.to_str().expect("text")]);
     let namespace = harness.namespace("bench").await;
     fill(&harness, &namespace, options.addresses).await;

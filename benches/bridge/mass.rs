@@ -7,10 +7,10 @@ use futures::stream::{self, StreamExt};
 use holdfast_api::client::Watch;
 use holdfast_api::v1::{ListPoolsRequest, Reference, WatchRequest};
 use holdfast_api::{Client, ClientError};
+use holdfast_e2e::harness::{Harness, Kind, egress, external_pool, name_of, node, pool, range, ready, set};
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::kubernetes::harness::{Harness, Kind, egress, external_pool, name_of, node, pool, range, ready, set};
 use crate::{PATIENCE, catch_up, harness, placements, seen, stub_pods, within};
 
 /// StatefulSets that shrink to 0.

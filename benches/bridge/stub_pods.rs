@@ -3,9 +3,8 @@
 //! The API server takes some minutes to create a hundred thousand Pods on a small machine. It also reads objects that
 //! are in etcd as JSON, and shows them in its lists and watches like any others.
 
+use holdfast_e2e::control_plane::ControlPlane;
 use serde_json::{Value, json};
-
-use crate::kubernetes::ControlPlane;
 
 /// The most objects in one transaction of etcd.
 const AT_ONCE: usize = 100;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_e2e::control_plane::most_memory_of;
+use holdfast_e2e::harness::{Harness, Kind, egress, external_pool, node, range, ready};
 use serde_json::{Value, json};
 
-use crate::kubernetes::control_plane::most_memory_of;
-use crate::kubernetes::harness::{Harness, Kind, egress, external_pool, node, range, ready};
 use crate::{all, catch_up, harness, is_working, placements, seen, stub_pods, within};
 
 const PODS: usize = 100_000;

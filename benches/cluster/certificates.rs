@@ -3,8 +3,6 @@
 use holdfast_api::Access;
 use tempfile::TempDir;
 
-use crate::fixtures;
-
 /// The files, which are removed when this is dropped.
 pub struct Certificates(TempDir);
 
@@ -14,8 +12,10 @@ impl Certificates {
         let directory = tempfile::tempdir().expect("a directory");
         let hosts: Vec<_> = addresses.map(|address| address.split(':').next().expect("host:port")).collect();
         let hosts = format!("replicas={}", hosts.join(","));
-        fixtures::run(fixtures::command().args(["certs", "--replica", &hosts, "--dir"]).arg(directory.path()))
-            .expect(0);
+        holdfast_test_support::run(
+            holdfast_test_support::command().args(["certs", "--replica", &hosts, "--dir"]).arg(directory.path()),
+        )
+        .expect(0);
         Certificates(directory)
     }
 
@@ -27,6 +27,9 @@ impl Certificates {
 
     /// How a client connects.
     pub fn access(&self) -> Access {
-        Access { credentials: Some(fixtures::credentials(&self.0.path().join("admin"), true)), ..Access::default() }
+        Access {
+            credentials: Some(holdfast_test_support::credentials(&self.0.path().join("admin"), true)),
+            ..Access::default()
+        }
     }
 }

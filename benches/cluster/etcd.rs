@@ -2,14 +2,13 @@
 //! fields that are used here.
 
 use holdfast_api::Access;
+use holdfast_e2e::tools::tool;
+use holdfast_test_support::{Process, eventually, free_addresses};
 use prost::Message;
 
 use crate::bare::BareClient;
 use crate::certificates::Certificates;
-use crate::fixtures::{Process, free_addresses};
-use crate::group::eventually;
 use crate::load::{Load, Measured, Writer};
-use crate::programs::Programs;
 
 #[derive(Message)]
 struct PutRequest {
@@ -43,7 +42,6 @@ impl Writer for Putting {
 
 /// Starts the members, and measures their puts. With `tls`, all connections have certificates at both ends.
 pub async fn measure(load: Load, tls: bool) -> Measured {
-    let programs = Programs::find().unwrap_or_else(|why| panic!("{why}"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let addresses = free_addresses(6);
     let certificates = tls.then(|| Certificates::new(addresses.iter()));
@@ -53,7 +51,7 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
     let (clients, peers) = urls.split_at(3);
     let all = [0, 1, 2].map(|number| format!("m{number}={}", peers[number])).join(",");
     let members = [0, 1, 2].map(|number| {
-        let mut etcd = programs.command("etcd");
+        let mut etcd = std::process::Command::new(tool("etcd"));
         etcd.args(["--name", &format!("m{number}"), "--initial-cluster", &all, "--log-level=error"]);
         etcd.args(["--listen-client-urls", &clients[number], "--advertise-client-urls", &clients[number]]);
         etcd.args(["--listen-peer-urls", &peers[number], "--initial-advertise-peer-urls", &peers[number]]);

@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use holdfast_api::Client;
+use holdfast_test_support::requests::{grant, only, propose};
 use tokio::task::JoinHandle;
-
-use crate::ask::{grant, only, propose};
 
 /// The pool from which addresses are granted.
 pub const POOL: &str = "bench";

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1::command::Action;
 use holdfast_api::v1::{GetSettingsRequest, Grant, Owner, Reference, Reserve, ReserveSpec, SnapshotRequest};
+use holdfast_e2e::fault_cluster::FaultCluster;
+use holdfast_test_support::eventually_within;
+use holdfast_test_support::requests::{named, propose};
 use rustix::process::Signal;
 
-use crate::ask::{named, propose};
-use crate::group::{Group, eventually_within};
 use crate::load::{Asking, POOL};
 
 const SETS: u32 = 10_000;
@@ -48,7 +49,7 @@ fn uid() -> String {
 }
 
 /// Fills a group that has its pool, and prints what it measures.
-pub async fn measure(group: &mut Group) {
+pub async fn measure(group: &mut FaultCluster) {
     let leader = group.leader().await;
     let (follower, client) = ((leader + 1) % 3, group.client_of(leader).with_timeout(PATIENCE));
     let began = Instant::now();
@@ -92,14 +93,14 @@ pub async fn measure(group: &mut Group) {
 }
 
 /// Starts a replica, and waits until it answers a linearizable read.
-async fn serve(group: &mut Group, replica: usize) {
+async fn serve(group: &mut FaultCluster, replica: usize) {
     group.start(replica);
     let client = group.client_of(replica).with_timeout(PATIENCE);
     let answers = async || client.get_settings(GetSettingsRequest::default()).await.ok();
     eventually_within(PATIENCE, LOOK, "it serves", answers).await;
 }
 
-fn memory(group: &Group, replica: usize) -> String {
+fn memory(group: &FaultCluster, replica: usize) -> String {
     let status = std::fs::read_to_string(format!("/proc/{}/status", group.pid(replica))).expect("it runs");
     let [now, most] = ["VmRSS:", "VmHWM:"].map(|field| {
         let kib =

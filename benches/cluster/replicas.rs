@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_api::Client;
+use holdfast_e2e::fault_cluster::FaultCluster;
+use holdfast_test_support::http_get;
+use holdfast_test_support::requests::{grant, only, propose, put_pool};
 use rustix::process::Signal;
 
-use crate::ask::{grant, only, propose, put_pool};
 use crate::bare::BareClient;
 use crate::certificates::Certificates;
-use crate::fixtures::http_get;
-use crate::group::Group;
 use crate::load::{Asking, Load, Measured, POOL, Writer};
 
 /// The steps of a write: whether the leader or a follower is asked, its histogram, and what that times.
@@ -25,7 +25,7 @@ const STEPS: [(bool, &str, &str); 6] = [
 
 /// Three replicas, and a pool with more addresses than any run takes.
 pub struct Replicas {
-    pub group: Group,
+    pub group: FaultCluster,
     _certificates: Option<Certificates>,
 }
 
@@ -47,7 +47,7 @@ impl Writer for Checking {
 impl Replicas {
     /// Starts this build with these options of `holdfast serve`.
     pub async fn start(program: &Path, options: &[&str], tls: bool) -> Replicas {
-        let mut group = Group::new(3, options);
+        let mut group = FaultCluster::new(3, options);
         let certificates = tls.then(|| Certificates::new(group.endpoints().iter()));
         for replica in &mut group.replicas {
             program.clone_into(&mut replica.program);

@@ -3,7 +3,7 @@
 //! the same values: a changed line means that the kind needs a new version and a reader of the former one, not a new
 //! file.
 //!
-//! New values get lines by `HOLDFAST_BLESS=1 cargo test -p holdfast-statemachine --test golden`, which adds those
+//! New values get lines by `cargo xtask generate`, which adds those
 //! missing and leaves the others as they are.
 
 #[path = "golden/samples.rs"]

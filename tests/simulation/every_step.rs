@@ -5,7 +5,7 @@
 //! sync, truncation, renaming, removal and message stands for a crash at any moment.
 //!
 //! Each operation runs once to count the steps of each machine, and then once for each step that is tried. By default
-//! these are a few, evenly spread. `HOLDFAST_EVERY_STEP=1` tries all of them, each with a killed process and with a power
+//! these are a few, evenly spread. `cargo xtask soak` tries all of them, each with a killed process and with a power
 //! cut.
 
 use std::sync::Mutex;
@@ -166,7 +166,7 @@ fn all<T: Copy + Send + Sync, R: Send>(work: &[T], each: impl Fn(T) -> R + Sync)
 /// Whatever step of an operation a replica crashes at, the group completes the operation, and nothing is lost.
 #[test]
 fn a_crash_at_any_step_of_a_change_is_harmless() {
-    let tries_all = crate::number("HOLDFAST_EVERY_STEP", 0) > 0;
+    let tries_all = crate::number("HOLDFAST_SOAK", 0) > 0;
     let never = |(operation, part)| Crash { operation, part, step: u32::MAX, death: Death::Kill };
     let whole: Vec<_> =
         OPERATIONS.into_iter().flat_map(|operation| PARTS.map(|part| never((operation, part)))).collect();

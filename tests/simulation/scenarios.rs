@@ -13,11 +13,11 @@ use crate::workload::Fate;
 /// While a replica receives and installs a snapshot it may be killed, lose its power, meet a full disk or be told to
 /// stop, at any step of its disk. It starts again and catches up.
 ///
-/// By default every third step is tried. `HOLDFAST_EVERY_STEP=1` tries all of them.
+/// By default every third step is tried. `cargo xtask soak` tries all of them.
 #[test]
 fn the_installation_of_a_snapshot_may_end_at_any_step() {
     let troubles = [Trouble::Dies(Death::Kill), Trouble::Dies(Death::PowerCut), Trouble::DiskFull, Trouble::ToldToStop];
-    let stride = if crate::number("HOLDFAST_EVERY_STEP", 0) > 0 { 1 } else { 3 };
+    let stride = if crate::number("HOLDFAST_SOAK", 0) > 0 { 1 } else { 3 };
     let (next, steps) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {

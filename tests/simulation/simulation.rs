@@ -7,8 +7,8 @@
 //! The seed determines what goes wrong. It does not determine when blocking threads and sled's own threads run. So most
 //! seeds that fail will fail again, but not all.
 //!
-//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, 100 by default, and `HOLDFAST_SEED` is the first one. This
-//! runs a seed that failed again: `HOLDFAST_SCHEDULES=1 HOLDFAST_SEED=… cargo test -p holdfast-simulation`.
+//! `HOLDFAST_SCHEDULES` is the number of seeds that are run, 3 by default, and `HOLDFAST_SEED` is the first one. This
+//! runs a seed that failed again: `HOLDFAST_SEED=… cargo xtask simulation --seeds 1`.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -19,14 +19,18 @@
 //! | `every_step` | crashes at every step of what changes a group |
 //! | `scenarios`, `log` | tests of particular troubles, and of the log alone |
 
+#![cfg_attr(not(feature = "scenarios"), allow(dead_code, reason = "the scenarios use the rest"))]
+
 mod checks;
 mod dice;
 mod disk;
+#[cfg(feature = "scenarios")]
 mod every_step;
 mod host;
 mod log;
 mod machine;
 mod network;
+#[cfg(feature = "scenarios")]
 mod scenarios;
 mod schedule;
 mod workload;
@@ -91,7 +95,7 @@ fn run_with(seed: u64, replicas: usize, scenario: impl FnOnce(&mut Schedule) -> 
 
 #[test]
 fn a_group_survives_random_trouble() {
-    let (first, count) = (number("HOLDFAST_SEED", 1), number("HOLDFAST_SCHEDULES", 100));
+    let (first, count) = (number("HOLDFAST_SEED", 1), number("HOLDFAST_SCHEDULES", 3));
     let (next, done) = (AtomicU64::new(first), AtomicUsize::new(0));
     let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {

@@ -73,7 +73,7 @@ mod tests {
             let path = format!("{}/../deploy/crds/{file}", env!("CARGO_MANIFEST_DIR"));
             let checked_in = std::fs::read_to_string(&path).expect("the definitions are checked in");
             let now = yaml(Some(group)).expect("they can be written");
-            assert!(checked_in == now, "{path} is stale: cargo run -- crds {group} > deploy/crds/{file}");
+            assert!(checked_in == now, "{path} is stale: run `cargo xtask generate`");
         }
     }
 

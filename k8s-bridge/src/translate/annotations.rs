@@ -84,6 +84,11 @@ pub(super) enum Site {
 
 const POOL_KINDS: &[Site] = &[Site::Object(Kind::IpPool), Site::Object(Kind::ExternalIpPool)];
 
+/// The name of every annotation that is read.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    READ.into_iter().map(|(name, ..)| name)
+}
+
 /// Every annotation that is read, where it counts, and the same in words. Fixed addresses count on Pods only for
 /// Antrea's agents, so that nobody is warned of them in mode `antrea`.
 const READ: [(&str, &[Site], &str); 13] = [

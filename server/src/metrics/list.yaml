@@ -1,7 +1,7 @@
 # Every metric and every alert. A replica takes the help of its metrics from here.
 # This generates docs/metrics.md, deploy/grafana and deploy/options/prometheus/alerts.yaml:
 #
-#     HOLDFAST_BLESS=1 cargo test --test it observe::generated
+#     cargo xtask generate
 #
 # A name lacks the prefix `holdfast_`. It is a counter if it ends in `_total`, and else a gauge or a `histogram`.
 # `labels` has all values of each label, or none if they are names. A metric with a `panel` is on the dashboard.

@@ -1,0 +1,205 @@
+//! Starts the Pods of one StatefulSet on one real Node, with host-local, whereabouts and holdfast-ipam in turn.
+//!
+//! `cargo xtask bench pods --pods 60 --runs 3`
+//!
+//! It also times single calls, and the attachments of simulated Nodes. It needs what the tests in a real cluster
+//! need, and the whole cluster shares the machine.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+use futures::future::join_all;
+use holdfast_api::{Client, v1};
+use holdfast_e2e::cluster::nodes::Cluster;
+use holdfast_e2e::cluster::replicas::Replicas;
+use holdfast_e2e::cluster::workloads::{node, pod, pool, set_of};
+use holdfast_e2e::lan;
+use holdfast_e2e::tools::tool;
+use holdfast_test_support::ROOT;
+use serde_json::{Value, json};
+
+#[derive(Parser)]
+struct Options {
+    /// The size of the StatefulSet
+    #[arg(long, default_value_t = 60)]
+    pods: usize,
+    /// How often the StatefulSet is started with each plugin
+    #[arg(long, default_value_t = 3)]
+    runs: usize,
+    /// How many Nodes are simulated
+    #[arg(long, default_value_t = 64)]
+    nodes: usize,
+    /// Cargo passes this
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    lan::run(async |directory| measure(options, directory).await)
+}
+
+async fn measure(options: Options, directory: PathBuf) {
+    let whereabouts = tool("whereabouts");
+    let replicas = Replicas::deploy(Cluster::without_nodes(directory).with_nodes()).await;
+    let cluster = &replicas.cluster;
+    cluster.kube("delete statefulset/db --cascade=foreground");
+    cluster.kubectl(&["apply", "-f", &whereabouts.join("crds").display().to_string()]).expect(0);
+    let mut copy = Command::new("cp");
+    copy.arg(whereabouts.join("whereabouts")).arg(format!("{ROOT}/benches/pods/timed"));
+    holdfast_test_support::run(copy.arg(cluster.directory.join("node1/disk/opt/cni/bin"))).expect(0);
+    cluster
+        .on(1, "mkdir /etc/cni/net.d/whereabouts.d; echo {} > /etc/cni/net.d/whereabouts.d/whereabouts.conf")
+        .expect(0);
+    // whereabouts accepts no other type than its own name, so all three are called by that.
+    cluster.on(1, "cd /opt/cni/bin; mkdir real; mv whereabouts real; ln timed whereabouts").expect(0);
+    time_calls(cluster).await;
+    if options.runs > 0 {
+        compare(cluster, &options).await;
+    }
+    simulate(&replicas, options.nodes).await;
+}
+
+fn percentile(times: &mut [Duration], percent: usize) -> Duration {
+    times.sort_unstable();
+    times[times.len() * percent / 100]
+}
+
+fn spread(mut times: Vec<Duration>) -> String {
+    format!("p50 {:.1?}, p99 {:.1?}", percentile(&mut times, 50), percentile(&mut times, 99))
+}
+
+/// The times that `timed` has noted of a command since it was last asked, and those of a program that does nothing.
+fn timed(cluster: &Cluster, command: &str) -> String {
+    let [plugin, nothing] = [command, "true"].map(|what| {
+        let noted = cluster.on(1, &format!("cat /run/times.{what}")).expect(0).out;
+        spread(noted.lines().map(|micros| Duration::from_micros(micros.parse().expect("a number"))).collect())
+    });
+    cluster.on(1, "rm /run/times.*").expect(0);
+    format!("{plugin} (/bin/true: {nothing})")
+}
+
+/// One call after the other, on a Node that does nothing else. Each ADD is of another sandbox of one Pod.
+async fn time_calls(cluster: &Cluster) {
+    cluster.apply(&[pod("quiet", "lan", "node1")]);
+    cluster.running("quiet").await;
+    let uid = cluster.kube("get pod/quiet --output=jsonpath={.metadata.uid}");
+    for (plugin, ipam) in [("host-local", json!({"subnet": "10.91.0.0/16"})), ("holdfast-ipam", json!({}))] {
+        let config = json!({"cniVersion": "1.1.0", "name": "quiet", "ipam": ipam});
+        for command in ["STATUS", "ADD", "DEL"] {
+            let calls = format!(
+                "echo {plugin} > /run/timed
+                export CNI_COMMAND={command} CNI_PATH=/ CNI_IFNAME=net1 CNI_NETNS=$(ls /run/netns/* | head -n 1)
+                export CNI_ARGS='IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME=quiet;K8S_POD_UID={uid}'
+                for id in {{1..200}}; do CNI_CONTAINERID=$id /opt/cni/bin/timed <<< '{config}'; done"
+            );
+            cluster.on(1, &calls).expect(0);
+            println!("start and {command} of {plugin}: {}", timed(cluster, command));
+        }
+    }
+    cluster.kube("delete pod/quiet");
+}
+
+async fn compare(cluster: &Cluster, options: &Options) {
+    let plugins = [
+        ("host-local", json!({"subnet": "10.91.0.0/16"})),
+        (
+            "whereabouts",
+            json!({"range": "10.92.0.0/16", "kubernetes": {"kubeconfig": "/run/cluster/admin.kubeconfig"}}),
+        ),
+        ("holdfast-ipam", json!({})),
+    ];
+    let mut totals = [const { Vec::new() }; 3];
+    for _ in 0..options.runs {
+        for ((plugin, ipam), totals) in plugins.iter().zip(&mut totals) {
+            totals.push(start_pods(cluster, plugin, ipam.clone(), options.pods, "Parallel").await);
+        }
+    }
+    let medians = totals.map(|mut totals| percentile(&mut totals, 50));
+    for ((plugin, _), median) in plugins.iter().zip(medians) {
+        println!("median of {plugin}: {median:.1?}, {:.2} × host-local", median.div_duration_f64(medians[0]));
+    }
+    println!("one Pod after the other:");
+    for (plugin, ipam) in plugins {
+        start_pods(cluster, plugin, ipam, options.pods.div_ceil(3), "OrderedReady").await;
+    }
+}
+
+/// Returns how long it took until all were running.
+async fn start_pods(cluster: &Cluster, plugin: &str, mut ipam: Value, pods: usize, policy: &str) -> Duration {
+    ipam["type"] = "whereabouts".into();
+    let bridge = json!({"type": "bridge", "bridge": "pods", "ipam": ipam});
+    let announce = (plugin == "holdfast-ipam").then(|| json!({"type": "holdfast-announce"}));
+    let plugins: Value = [bridge].into_iter().chain(announce).collect();
+    let network = json!({"cniVersion": "1.0.0", "name": plugin, "plugins": plugins});
+    cluster
+        .on(1, &format!("echo {plugin} > /run/timed; echo '{network}' > /run/networks/spare/pods.conflist"))
+        .expect(0);
+    let mut template = cluster.in_networks("spare", pod("web", "lan", "node1"));
+    if plugin != "holdfast-ipam" {
+        template["metadata"]["annotations"] = json!({});
+    }
+    cluster.on(1, "rm -f /run/times.*").expect(0);
+    let mut set = set_of(pods, &template);
+    set["spec"]["podManagementPolicy"] = policy.into();
+    let began = Instant::now();
+    cluster.apply(&[set]);
+    cluster.kube(&format!("wait --for=jsonpath={{.status.readyReplicas}}={pods} --timeout=600s statefulset/web"));
+    let took = began.elapsed();
+    let mut addresses = Vec::new();
+    for ordinal in 0..pods {
+        addresses
+            .push(cluster.running(&format!("web-{ordinal}")).await[0].parse::<Ipv4Addr>().expect("IPv4").to_bits());
+    }
+    let in_order = (addresses[0]..).zip(&addresses).filter(|(expected, address)| expected == *address).count();
+    let adds = timed(cluster, "ADD");
+    println!("{plugin:13} all Running after {took:.1?}; ADD {adds}; {in_order} of {pods} at base + ordinal");
+    cluster.kube("delete statefulset/web --cascade=foreground");
+    // The kubelet removes sandboxes once a minute, with another DEL. That must not fall into the next plugin's time.
+    let left = r#"ctr --namespace k8s.io containers list --quiet 'labels."io.kubernetes.pod.namespace"==default'"#;
+    cluster.on(1, &format!("while [ -n \"$({left})\" ]; do sleep 1; done")).expect(0);
+    took
+}
+
+/// Each Node has one Pod, whose sandbox it makes anew as fast as it can.
+async fn simulate(replicas: &Replicas, nodes: usize) {
+    const LASTS: Duration = Duration::from_secs(10);
+    let (cluster, client) = (&replicas.cluster, replicas.client(0..3));
+    let names: Vec<String> = (0..nodes).map(|number| format!("simulated-{number:05}")).collect();
+    let mut objects = vec![pool("simulated", "10.93.0.2", "10.93.255.254", "10.93.0.1/16")];
+    objects.extend(names.iter().flat_map(|name| [node(name), pod(name, "simulated", name)]));
+    cluster.apply(&objects);
+    let uids = cluster.kube("get pods --output=jsonpath={.items[*].metadata.uid}");
+    let pods: Vec<(&String, &str)> = names.iter().zip(uids.split(' ')).collect();
+    for pods in [&pods[..1], &pods] {
+        let until = Instant::now() + LASTS;
+        let times = join_all(pods.iter().map(|(name, uid)| attach_until(until, &client, name, uid))).await.concat();
+        let rate = times.len() as u64 / LASTS.as_secs();
+        println!("{} simulated Nodes: {rate} attachments/s, each with its end; Attach {}", pods.len(), spread(times));
+    }
+}
+
+async fn attach_until(until: Instant, client: &Client, name: &str, uid: &str) -> Vec<Duration> {
+    let agent = || Some(v1::AgentId { node: name.into(), machine: "machine".into(), boot: "boot".into() });
+    client.heartbeat(v1::HeartbeatRequest { agent: agent(), recorded: None }).await.expect("it is accepted");
+    let mut times = Vec::new();
+    while Instant::now() < until {
+        let id = v1::SandboxId { container: rand::random::<u64>().to_string(), interface: "eth0".into() };
+        let sandbox = Some(v1::Sandbox {
+            id: Some(id.clone()),
+            network: "pods".into(),
+            pod_namespace: "default".into(),
+            pod_name: name.into(),
+            pod_uid: uid.into(),
+            netns: String::new(),
+        });
+        let (request, began) = (v1::AttachRequest { agent: agent(), sandbox, ..Default::default() }, Instant::now());
+        assert_eq!(client.attach(request).await.expect("it answers").waits_for, "");
+        times.push(began.elapsed());
+        client.detach(v1::DetachRequest { agent: agent(), ids: vec![id] }).await.expect("it answers");
+    }
+    times
+}

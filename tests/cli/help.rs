@@ -1,0 +1,76 @@
+//! The command's help and completion scripts, and documents that have to keep up with their sources.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use holdfast_test_support::{holdfast, run};
+
+#[test]
+fn the_command_without_arguments_prints_its_help() {
+    let ran = holdfast(&[]).expect(0);
+    for text in
+        ["replicated ledger", "holdfast dev --example", "Exit codes:", "unknown; repeating it is safe", "explain"]
+    {
+        assert!(ran.out.contains(text), "{text:?} is not in {}", ran.out);
+    }
+    assert_eq!(holdfast(&["--help"]).expect(0).out.trim(), ran.out.trim());
+}
+
+/// The verbs that the help lists.
+fn verbs() -> Vec<String> {
+    let help = holdfast(&["-h"]).expect(0).out;
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    listed.filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect()
+}
+
+#[test]
+fn every_verb_has_help_and_is_documented() {
+    let verbs = verbs();
+    assert!(verbs.len() > 20, "{verbs:?}");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/cli.md");
+    let reference = std::fs::read_to_string(path).expect("docs/cli.md is there");
+    for verb in verbs.iter().filter(|verb| *verb != "help") {
+        let ran = holdfast(&[verb, "--help"]).expect(0);
+        assert!(ran.out.contains("Usage: holdfast "), "{ran:#?}");
+        assert!(reference.contains(&format!("`holdfast {verb}")), "docs/cli.md does not tell of {verb}");
+    }
+}
+
+/// Whoever copies an example of the plugin's help must get what it says.
+#[test]
+fn the_plugin_of_kubectl_names_itself_as_it_is_called() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let plugin = directory.path().join("kubectl-holdfast");
+    std::os::unix::fs::symlink(holdfast_test_support::binary(), &plugin).expect("a link");
+    let help = |args: &[&str]| run(Command::new(&plugin).args(args).arg("--help")).expect(0).out;
+    for args in [&[][..], &["explain"], &["grant"], &["pool", "list"], &["preflight"]] {
+        let text = help(args);
+        assert!(text.contains(["Usage: kubectl holdfast", &args.join(" ")].join(" ").trim_end()), "{text}");
+        assert!(!text.replace("kubectl holdfast ", "").contains(" holdfast "), "{args:?}: {text}");
+    }
+    assert!(!help(&[]).contains("Run a replica"), "{}", help(&[]));
+}
+
+/// The picture shows exactly the labels of its source. CONTRIBUTING.md says how to draw it anew.
+#[test]
+fn the_picture_of_the_architecture_is_up_to_date() {
+    let read = |extension: &str| {
+        let path = format!("{}/docs/architecture.{extension}", env!("CARGO_MANIFEST_DIR"));
+        std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
+    };
+    let (source, picture) = (read("dot"), read("svg").replace("&#45;", "-"));
+    let labels = source.split("label=\"").skip(1).filter_map(|rest| rest.split('"').next());
+    let wanted: BTreeSet<&str> = labels.flat_map(|label| label.split("\\n")).collect();
+    let texts = picture.lines().filter_map(|line| line.strip_suffix("</text>"));
+    let drawn: BTreeSet<&str> = texts.filter_map(|text| text.rsplit('>').next()).collect();
+    assert!(wanted.len() > 20, "{wanted:?}");
+    assert_eq!(drawn, wanted, "docs/architecture.svg is not drawn from docs/architecture.dot as it is now");
+}
+
+#[test]
+fn completion_is_generated_for_each_shell() {
+    for (shell, sign) in [("bash", "_holdfast()"), ("zsh", "#compdef holdfast"), ("fish", "complete -c holdfast")] {
+        let script = holdfast(&["completion", shell]).expect(0).out;
+        assert!(script.contains(sign) && script.contains("rebalance"), "{shell}");
+    }
+}

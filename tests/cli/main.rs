@@ -1,0 +1,15 @@
+//! The `holdfast` binary as its users run it, with real processes on loopback.
+
+mod apply;
+mod apply_to_kubernetes;
+mod dev_once;
+mod exit_codes;
+mod follow;
+mod gateway_flags;
+mod help;
+mod logs;
+mod manifests;
+mod roles;
+mod serve;
+mod verbs;
+mod watch;

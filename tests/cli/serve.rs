@@ -1,0 +1,106 @@
+//! Groups of `holdfast serve` processes.
+
+use std::time::{Duration, Instant};
+
+use holdfast_test_support::{LocalCluster, command, free_addresses, http_get, http_until, run};
+
+/// How long a test waits for anything. Only a failing test waits this long.
+const PATIENCE: Duration = Duration::from_mins(1);
+
+#[test]
+fn a_replica_that_is_asked_to_stop_hands_over_and_ends_with_zero() {
+    let mut group = LocalCluster::start(3, &["--policy", "spread"]);
+    // The first leader writes the settings into the ledger, which may take a moment.
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let settings = group.holdfast(&["settings", "get"]).expect(0).out;
+        if settings.contains("spread") {
+            break;
+        }
+        assert!(Instant::now() < deadline, "seeded at formation: {settings}");
+    }
+    let pool = holdfast_test_support::manifests(
+        "apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: p}\nspec:\n  \
+         ipRanges: [{cidr: 10.1.0.0/24}]\n  subnetInfo: {gateway: 10.1.0.1, prefixLength: 24}\n",
+    );
+    group.holdfast(&["apply", "-f", pool.path().to_str().expect("text")]).expect(0);
+    group.holdfast(&["grant", "vm", "--pool", "p"]).expect(0);
+    let before = group.holdfast(&["grant", "list"]).expect(0).out;
+    let leader = group.leader();
+    let mut process = group.replicas[leader].take().expect("runs");
+    process.terminate();
+    assert_eq!(process.end(), 0, "{:#?}", process.seen());
+    assert_eq!(group.holdfast(&["grant", "list"]).expect(0).out, before);
+    assert_ne!(group.leader(), leader);
+    group.start_replica(leader);
+    group.holdfast(&["grant", "vm-2", "--pool", "p"]).expect(0);
+}
+
+#[test]
+fn acknowledged_writes_survive_a_killed_leader_and_a_lost_directory() {
+    let mut group = LocalCluster::start(3, &[]);
+    let pool = holdfast_test_support::manifests(
+        "apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: p}\nspec:\n  \
+         ipRanges: [{cidr: 10.1.0.0/24}]\n  subnetInfo: {gateway: 10.1.0.1, prefixLength: 24}\n",
+    );
+    group.holdfast(&["apply", "-f", pool.path().to_str().expect("text")]).expect(0);
+    group.holdfast(&["grant", "vm", "--pool", "p"]).expect(0);
+    let before = group.holdfast(&["grant", "list"]).expect(0).out;
+    let lost = group.leader();
+    group.kill(lost);
+    assert_eq!(group.holdfast(&["grant", "list"]).expect(0).out, before);
+    std::fs::remove_dir_all(group.data(lost)).expect("its data is there");
+    group.start_replica(lost);
+    let name = LocalCluster::name(lost);
+    let command = format!("holdfast member replace {name}");
+    group.replicas[lost].as_mut().expect("runs").line(|line| line.contains(&command));
+    group.holdfast(&["member", "replace", name]).expect(0);
+    group.replicas[lost].as_mut().expect("runs").line(|line| line.contains("\"ready\""));
+    let own = ["grant", "list", "--endpoints", &group.endpoints[lost]];
+    assert_eq!(group.holdfast(&own).expect(0).out, before);
+    let check = group.holdfast(&["check", "-o", "json"]).expect(0).json();
+    assert_eq!(check["items"].as_array().map(Vec::len), Some(3), "{check}");
+}
+
+#[test]
+fn a_line_about_a_change_carries_its_index_and_revision() {
+    let mut group = LocalCluster::start(3, &["--log-level", "info,holdfast_raft=debug"]);
+    let pool = holdfast_test_support::manifests(
+        "apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: p}\nspec:\n  \
+         ipRanges: [{cidr: 10.1.0.0/24}]\n  nodeSelector: {}\n",
+    );
+    group.holdfast(&["apply", "-f", pool.path().to_str().expect("text")]).expect(0);
+    let process = group.replicas[0].as_mut().expect("runs");
+    let line = process.line(|line| line.contains("\"revision\""));
+    let json: serde_json::Value = serde_json::from_str(&line).expect("a line of JSON");
+    assert!(json["index"].is_u64() && json["revision"].is_u64(), "{line}");
+}
+
+#[test]
+fn metrics_and_health_are_served_over_http() {
+    let at = free_addresses(1).remove(0);
+    let group = LocalCluster::start(1, &["--metrics-listen", &at]);
+    let get = |path: &str| http_get(&at, path);
+    assert!(get("/livez").starts_with("HTTP/1.1 200 "));
+    http_until(&at, "/readyz?verbose", &["HTTP/1.1 200 ", "[+] up-to-date", "[+] read-index"]);
+    let metrics = get("/metrics");
+    assert!(metrics.lines().any(|line| line == "holdfast_leader 1.0") && metrics.contains("# EOF"), "{metrics}");
+    drop(group);
+}
+
+#[test]
+fn an_invalid_configuration_names_its_key() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("holdfast.toml");
+    std::fs::write(&file, "name = \"a\"\ndata-dir = \"/nowhere\"\nlisten = \"here\"\n").expect("writes");
+    let ran = run(command().arg("serve").arg("--config").arg(&file)).expect(2);
+    assert!(ran.err.contains("listen: \"here\" is not allowed: HOST:PORT"), "{ran:#?}");
+    let ran = run(command().arg("serve").arg("--config").arg(&file).env("HOLDFAST_LISTEN", "there")).expect(2);
+    assert!(ran.err.contains("listen: \"there\""), "the environment wins over the file: {ran:#?}");
+    let mut flag = command();
+    flag.arg("serve").arg("--config").arg(&file).env("HOLDFAST_LISTEN", "there").args(["--listen", "everywhere"]);
+    assert!(run(&mut flag).expect(2).err.contains("listen: \"everywhere\""), "flags win over both");
+    std::fs::write(&file, "nmae = \"a\"\n").expect("writes");
+    let ran = run(command().arg("serve").arg("--config").arg(&file)).expect(2);
+    assert!(ran.err.contains("nmae"), "{ran:#?}");
+}

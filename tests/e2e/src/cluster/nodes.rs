@@ -1,0 +1,166 @@
+//! A control plane and three Nodes.
+
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use holdfast_test_support::{Ran, run};
+use serde_json::json;
+
+use crate::control_plane::{CERTIFICATE, ControlPlane, Setup, kubeconfig_of};
+use crate::server::Server;
+use crate::tools::{built, tool, tools};
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster");
+
+const SCHEDULER: &str = "system:kube-scheduler";
+const DNS: &str = "system:dns";
+
+/// The Nodes' numbers. Node 1 is called `node1`.
+pub const NODES: [usize; 3] = [1, 2, 3];
+
+/// A running cluster.
+pub struct Cluster {
+    control_plane: ControlPlane,
+    /// `None` for a Node without power.
+    nodes: [Option<Child>; 3],
+    /// The logs and the kubeconfigs. Nodes see it as `/run/cluster`.
+    pub directory: PathBuf,
+    _scheduler: Server,
+    _dns: Server,
+}
+
+impl Deref for Cluster {
+    type Target = ControlPlane;
+
+    fn deref(&self) -> &ControlPlane {
+        &self.control_plane
+    }
+}
+
+impl Cluster {
+    /// Starts the control plane. This process must be on a LAN: see [`lan`](crate::lan).
+    pub fn without_nodes(directory: PathBuf) -> Cluster {
+        let names = NODES.map(|number| format!("system:node:node{number}"));
+        let mut users = vec![(SCHEDULER, ""), ("system:kube-proxy", ""), (DNS, "system:masters")];
+        users.extend(names.iter().map(|name| (name.as_str(), "system:nodes")));
+        // Pods recognise the API server by this certificate.
+        let authority = format!("--root-ca-file={}", directory.join(CERTIFICATE).display());
+        let setup = Setup {
+            directory: directory.clone(),
+            addresses: ["127.0.0.1:2379", "127.0.0.1:2380", "10.88.0.1:6443"].map(str::to_owned),
+            users: &users,
+            manager: &[&authority, "--node-monitor-grace-period=25s"],
+        };
+        let control_plane = ControlPlane::start(setup).expect("a control plane");
+        let server = |name: &str, args: &[&str]| {
+            let mut command = Command::new(tool(name));
+            Server::start(command.args(args).current_dir(&directory), &directory.join(format!("{name}.log")))
+        };
+        let scheduler = kubeconfig_of(&directory, SCHEDULER);
+        let scheduler = format!("--kubeconfig={}", scheduler.display());
+        Cluster {
+            _scheduler: server("kube-scheduler", &[&scheduler, "--leader-elect=false", "--secure-port=0"]),
+            _dns: server("coredns", &["-conf", &format!("{SCRIPTS}/Corefile")]),
+            control_plane,
+            nodes: [None, None, None],
+            directory,
+        }
+    }
+
+    /// Starts the Nodes. They have no Pod network yet, so they are not Ready.
+    #[must_use]
+    pub fn with_nodes(mut self) -> Cluster {
+        self.image("localhost/pause:1", "pause.tar", "/bin/sleep", &["infinity"]);
+        // The README's example runs `sleep` of this image.
+        self.image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
+        self.image("localhost/bash:1", "bash.tar", "/bin/bash", &[]);
+        std::fs::copy(built("holdfast.tar"), self.directory.join("images/holdfast.tar")).expect("copies");
+        self.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
+        for number in NODES {
+            self.power_on(number);
+            self.add_volume(number);
+        }
+        for number in NODES {
+            self.kubectl(&["wait", "--for=create", "--timeout=120s", &format!("node/node{number}")]).expect(0);
+        }
+        self
+    }
+
+    /// Starts a Node that has no power.
+    #[track_caller]
+    pub fn power_on(&mut self, number: usize) {
+        let node = self.directory.join(format!("node{number}"));
+        std::fs::create_dir_all(&node).expect("a directory for the Node");
+        let log = std::fs::File::options().create(true).append(true).open(node.join("boot.log")).expect("a log");
+        let mut boot = Command::new(Path::new(SCRIPTS).join("node"));
+        boot.arg(number.to_string()).args([&self.directory, &tools()]).stdin(Stdio::null());
+        let both = log.try_clone().expect("a log");
+        let running = boot.stdout(log).stderr(both).spawn().expect("bash");
+        assert!(self.nodes[number - 1].replace(running).is_none(), "node{number} has power");
+    }
+
+    /// Ends everything that runs on a Node at once. Its disk keeps what was written.
+    #[track_caller]
+    pub fn cut_power(&mut self, number: usize) {
+        let mut node = self.nodes[number - 1].take().expect("it has power");
+        node.kill().expect("it can be killed");
+        node.wait().expect("it can be waited for");
+    }
+
+    /// Runs a script as root on a Node.
+    #[track_caller]
+    pub fn on(&self, number: usize, script: &str) -> Ran {
+        let process = self.nodes[number - 1].as_ref().expect("it has power").id();
+        let mut enter = Command::new("nsenter");
+        enter.args([format!("--target={process}"), format!("--pid=/proc/{process}/ns/pid_for_children")]);
+        run(enter.args(["--mount", "--net", "bash", "-ec", &format!("PATH=/run/programs:$PATH; {script}")]))
+    }
+
+    /// Adds an empty volume on a Node's disk.
+    #[track_caller]
+    pub fn add_volume(&self, number: usize) {
+        let name = format!("volume-{:08x}", rand::random::<u32>());
+        let on_node = format!("node{number}/disk/volumes/{name}");
+        std::fs::create_dir_all(self.directory.join(on_node)).expect("a directory for the volume");
+        let here = json!([{"key": "kubernetes.io/hostname", "operator": "In", "values": [format!("node{number}")]}]);
+        let volume = json!({
+            "apiVersion": "v1",
+            "kind": "PersistentVolume",
+            "metadata": {"name": name},
+            "spec": {
+                "capacity": {"storage": "10Gi"},
+                "accessModes": ["ReadWriteOnce"],
+                "storageClassName": "local",
+                "local": {"path": format!("/var/volumes/{name}")},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": here}]}},
+            },
+        });
+        let file = self.directory.join("volume.json");
+        std::fs::write(&file, volume.to_string()).expect("writes");
+        self.kubectl(&["apply", "--server-side", "-f", file.to_str().expect("text")]).expect(0);
+    }
+
+    /// The command that starts a shell on the LAN from outside, with these variables.
+    pub fn shell_from_outside(&self, variables: &[(&str, String)]) -> String {
+        let process = std::env::var("HOLDFAST_LAN_PID").expect("`namespaces` sets it");
+        let kubeconfig = kubeconfig_of(&self.directory, "admin").display().to_string();
+        let ours = [("PATH", self.search_path()), ("KUBECONFIG", kubeconfig)];
+        let variables = ours.iter().chain(variables).map(|(name, value)| format!("{name}='{value}'"));
+        let variables: Vec<String> = variables.collect();
+        format!("sudo nsenter --target {process} --net --mount env {} bash", variables.join(" "))
+    }
+
+    /// Runs Helm as the administrator.
+    #[track_caller]
+    pub fn helm(&self, args: &[&str]) -> Ran {
+        run(Command::new(tool("helm")).args(args).env("KUBECONFIG", kubeconfig_of(&self.directory, "admin")))
+    }
+
+    fn image(&self, name: &str, file: &str, program: &str, args: &[&str]) {
+        let images = self.directory.join("images");
+        std::fs::create_dir_all(&images).expect("a directory for images");
+        let mut image = Command::new(Path::new(SCRIPTS).join("image"));
+        run(image.arg(name).arg(images.join(file)).arg(program).args(args)).expect(0);
+    }
+}

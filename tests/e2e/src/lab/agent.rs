@@ -1,0 +1,136 @@
+//! The agent of one Node.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
+
+use holdfast_test_support::{Process, Ran, binary, http_get, run};
+
+use super::host::{Host, MEMORY};
+use super::metrics::metric;
+use super::replicas::ENDPOINTS;
+use super::wait::{as_soon_as, until};
+
+const METRICS: &str = "127.0.0.1:7681";
+
+pub struct Agent {
+    /// The build that it runs when it is next started.
+    pub binary: PathBuf,
+    node: Host,
+    process: Option<Process>,
+    /// Whether it was started without further options and variables.
+    is_plain: bool,
+    /// What its former processes have printed.
+    log: Vec<String>,
+}
+
+impl Agent {
+    /// An agent that does not run yet.
+    pub fn of(node: u8) -> Agent {
+        Agent { binary: binary(), node: Host::Node(node), process: None, is_plain: false, log: Vec::new() }
+    }
+
+    fn path(&self, name: &str) -> String {
+        format!("{MEMORY}/{}/{name}", self.node)
+    }
+
+    fn command(&self, environment: &[(&str, &str)]) -> Command {
+        let mut command = self.node.command("env");
+        command.arg("-i").args(environment.iter().map(|(name, value)| format!("{name}={value}")));
+        command.arg(&self.binary).args(["agent", "--run-dir", &self.path("run")]);
+        command
+    }
+
+    /// Starts it, in the place of one that runs.
+    pub fn start(&mut self, options: &[&str], environment: &[(&str, &str)]) {
+        self.kill();
+        let mut agent = self.command(environment);
+        agent.args(["--egress-gateway", "--node-name", &self.node.to_string(), "--endpoints", &ENDPOINTS.join(",")]);
+        for directory in ["agent-dir", "cni-bin-dir", "cni-conf-dir"] {
+            fs::create_dir_all(self.path(directory)).expect("a directory");
+            agent.args([format!("--{directory}"), self.path(directory)]);
+        }
+        self.process = Some(Process::start(agent.args(["--metrics-listen", METRICS]).args(options)));
+        self.is_plain = options.is_empty() && environment.is_empty();
+    }
+
+    /// Starts it without further options, unless it runs like that.
+    pub fn heal(&mut self) {
+        if self.process.is_none() || !self.is_plain {
+            self.start(&[], &[]);
+        }
+    }
+
+    #[track_caller]
+    pub fn process(&self) -> &Process {
+        self.process.as_ref().expect("the agent runs")
+    }
+
+    pub fn kill(&mut self) {
+        if self.process.is_some() {
+            self.end(Process::kill);
+        }
+    }
+
+    /// Sends SIGTERM, and waits for a clean exit.
+    #[track_caller]
+    pub fn terminate(&mut self) {
+        let code = self.end(Process::terminate);
+        assert_eq!(code, 0, "the exit code of the agent of {}", self.node);
+    }
+
+    fn end(&mut self, signal: fn(&Process)) -> i32 {
+        let mut process = self.process.take().expect("the agent runs");
+        signal(&process);
+        let code = process.end();
+        self.log.extend_from_slice(process.output());
+        self.node.shell(&format!("rm -f {}", self.path("run/stop-at-*")));
+        code
+    }
+
+    /// Runs `holdfast agent --cleanup`.
+    pub fn clean_up(&self) -> Ran {
+        run(self.command(&[]).arg("--cleanup"))
+    }
+
+    /// Makes it stop itself when it next reaches a step.
+    pub fn stop_at(&self, step: &str) {
+        fs::write(self.path(&format!("run/stop-at-{step}")), "").expect("writes");
+    }
+
+    #[track_caller]
+    pub fn expect_stopped(&self) {
+        let stat = format!("/proc/{}/stat", self.process().id());
+        as_soon_as("the agent stops at its step", || fs::read_to_string(&stat).is_ok_and(|it| it.contains(") T ")));
+    }
+
+    /// The answer of its HTTP server. It is empty while that does not listen.
+    pub fn get(&self, path: &str) -> String {
+        self.node.enter(|| if TcpStream::connect(METRICS).is_ok() { http_get(METRICS, path) } else { String::new() })
+    }
+
+    #[track_caller]
+    pub fn expect_ready(&self) {
+        let what = format!("the agent of {} is ready", self.node);
+        until(&what, || self.get("/readyz"), |answer| answer.starts_with("HTTP/1.1 200"));
+    }
+
+    /// The value of `holdfast_agent_<name>`.
+    pub fn metric(&self, name: &str, label: &str) -> Option<u64> {
+        metric(&self.get("/metrics"), &format!("holdfast_agent_{name}"), label)
+    }
+
+    /// Waits until a leader has renewed its lease this many more times. At rest that happens twice a second.
+    #[track_caller]
+    pub fn expect_renewals(&self, count: u64) {
+        let renewals = || self.metric("lease_renewals_total", "");
+        let last = renewals().expect("it counts its renewals") + count;
+        until(&format!("the lease of {} is renewed", self.node), renewals, |it| *it >= Some(last));
+    }
+
+    /// All that its processes have printed.
+    pub fn log(&mut self) -> Vec<String> {
+        [self.log.as_slice(), self.process.as_mut().map(Process::output).unwrap_or_default()].concat()
+    }
+}

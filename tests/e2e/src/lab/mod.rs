@@ -1,0 +1,212 @@
+//! The lab: an API server, three replicas, four Nodes with agents and Pods, and a witness on their LAN.
+
+pub mod agent;
+pub mod cut;
+pub mod flows;
+pub mod frame;
+pub mod host;
+pub mod metrics;
+pub mod objects;
+pub mod replicas;
+pub mod route;
+pub mod ticker;
+pub mod verdict;
+pub mod wait;
+pub mod witness;
+
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use holdfast_test_support::LocalCluster;
+use tokio::runtime::{Builder, Runtime};
+
+use self::agent::Agent;
+use self::host::{Host, MAIN, MEMORY, NODES, OTHERS, SELECTED, mac};
+use self::objects::Objects;
+use self::replicas::Replicas;
+use self::route::{expect_sources, expect_usual_sources};
+use self::wait::until;
+use self::witness::Witness;
+use crate::control_plane::{ControlPlane, Setup, kubeconfig_of};
+use crate::harness::Api;
+use crate::lan::{Case, Fixture};
+
+pub struct Lab {
+    pub objects: Objects,
+    pub replicas: Replicas,
+    pub witness: Witness,
+    /// What `tests/e2e/lan/show` printed on each Node before any agent ran.
+    pub pristine: [String; 4],
+    agents: [Agent; 4],
+    /// The ledger's revision when the witness's frames were last taken.
+    judged: u64,
+    directory: PathBuf,
+    _control_plane: ControlPlane,
+    _runtime: Runtime,
+}
+
+impl Fixture for Lab {
+    fn start(directory: PathBuf) -> Lab {
+        Host::Router.shell("./hosts");
+        // The replicas keep their data in memory, so that a busy disk cannot make a lease lapse.
+        tempfile::env::override_temp_dir(Path::new(MEMORY)).expect("nobody else sets it");
+        let setup = Setup {
+            directory: directory.clone(),
+            addresses: ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:6443"].map(str::to_owned),
+            users: &[],
+            manager: &["--controllers=serviceaccount-controller"],
+        };
+        let control_plane = ControlPlane::start(setup).expect("a control plane");
+        // Replicas, agents and the witness inherit this, so that the load of other tests cannot either.
+        if let Err(error) = rustix::process::setpriority_process(None, -5) {
+            println!("the lab runs at the usual priority: {error}");
+        }
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+        let api = Api::new(runtime.block_on(control_plane.client()));
+        let objects = Objects { api, runtime: runtime.handle().clone() };
+        objects.declare_lan();
+        Lab {
+            objects,
+            replicas: Replicas::start(runtime.handle().clone(), &kubeconfig_of(&directory, "admin")),
+            witness: Witness::start(),
+            pristine: NODES.map(|node| Host::Node(node).shell("./show")),
+            agents: NODES.map(Agent::of),
+            judged: 0,
+            directory,
+            _control_plane: control_plane,
+            _runtime: runtime,
+        }
+    }
+
+    /// Each case finds a lab without Egresses, and the frames that it causes are checked after it.
+    fn run(&mut self, (name, function): Case<Lab>) {
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            self.heal();
+            function(self);
+            self.judge();
+        }));
+        if let Err(panic) = outcome {
+            self.diagnose(name);
+            self.reset_nodes();
+            resume_unwind(panic);
+        }
+    }
+}
+
+impl Lab {
+    pub fn agent(&mut self, node: u8) -> &mut Agent {
+        &mut self.agents[usize::from(node - 1)]
+    }
+
+    /// Makes the lab as every case finds it: everything runs, and there is no Egress.
+    pub fn heal(&mut self) {
+        Host::Router.shell("./heal");
+        self.objects.heal();
+        self.revive();
+        for node in self.replicas.nodes().iter().filter(|node| node.drained) {
+            self.replicas.holdfast(&format!("undrain {}", node.name));
+        }
+        until("no address is left", || self.replicas.describe().addresses.pop(), Option::is_none);
+        for node in NODES.map(Host::Node) {
+            until(&format!("{node} has no Egress address"), || node.egress_addresses(), Vec::is_empty);
+        }
+        expect_usual_sources(&[SELECTED, OTHERS].concat());
+        self.witness.ask_every(Witness::PAUSE);
+        self.judged = self.replicas.revision();
+        self.witness.take();
+    }
+
+    /// Starts the replicas and the agents that are down, and waits until every Node has a session.
+    #[track_caller]
+    pub fn revive(&mut self) {
+        self.replicas.heal();
+        for agent in &mut self.agents {
+            agent.heal();
+        }
+        self.expect_sessions();
+    }
+
+    #[track_caller]
+    pub fn expect_sessions(&mut self) {
+        for node in NODES {
+            self.agent(node).expect_ready();
+            self.replicas.expect_session(node, "active");
+        }
+    }
+
+    /// Ends the agents and removes what they have made, so that a case that has failed takes no other with it.
+    pub fn reset_nodes(&mut self) {
+        for agent in &mut self.agents {
+            agent.kill();
+            agent.clean_up();
+        }
+    }
+
+    /// Creates the Egress `main` for the first Pod of each Node, and waits until their traffic leaves by this Node.
+    #[track_caller]
+    pub fn main_egress_on(&self, node: u8) {
+        self.objects.create_egress("main", &SELECTED, MAIN);
+        self.replicas.move_to("main", &MAIN, node);
+        expect_sources(&SELECTED, MAIN);
+    }
+
+    /// Waits until the leader has given a Node up, and others carry `main`. Returns when the former was seen.
+    #[track_caller]
+    pub fn expect_takeover(&self, from: u8) -> SystemTime {
+        self.replicas.expect_session(from, "none");
+        let lost = SystemTime::now();
+        self.witness.watch(2);
+        // The next Node waits while another answers, which would hide a fence that closes too late.
+        self.assert_silent(from, lost);
+        self.replicas.expect_realised(&MAIN, |carrier| carrier != from);
+        lost
+    }
+
+    /// Asserts that a Node has used no Egress address after a moment.
+    #[track_caller]
+    pub fn assert_silent(&self, node: u8, since: SystemTime) {
+        let frame = self.witness.since(since).into_iter().find(|it| it.mac == mac(node));
+        assert!(frame.is_none(), "node{node} has had no lease since {since:?}, but sent {frame:?}");
+    }
+
+    /// Waits until nobody answers for the addresses of `main`, or sends from them.
+    #[track_caller]
+    pub fn expect_silence(&self) {
+        let used = || self.witness.watch(20).into_iter().find(|it| MAIN.contains(&it.source));
+        until("nobody uses the addresses", used, Option::is_none);
+    }
+
+    /// Judges the frames since the last call. No planned move may be under way.
+    #[track_caller]
+    pub fn judge(&mut self) {
+        let since = std::mem::replace(&mut self.judged, self.replicas.revision());
+        let found = verdict::verdict(&self.witness.take(), |address| self.replicas.history(address, since));
+        assert_eq!(found, Ok(()));
+    }
+
+    /// Prints the gist of the lab's state, and writes all of it to files.
+    pub fn diagnose(&mut self, case: &str) {
+        let directory = self.directory.join(case.replace("::", "-"));
+        fs::create_dir_all(&directory).expect("a directory");
+        let write = |name: &str, text: &str| fs::write(directory.join(name), text).expect("writes");
+        for node in NODES {
+            let log = self.agent(node).log();
+            for line in &log[log.len().saturating_sub(5)..] {
+                println!("  node{node}: {line:.240}");
+            }
+            write(&format!("node{node}.log"), &log.join("\n"));
+            let script = "./show || true; ip neighbour; cat /proc/net/nf_conntrack || true";
+            write(&format!("node{node}.network"), &Host::Node(node).shell(script));
+        }
+        for at in 0..3 {
+            write(&format!("replica-{}.log", LocalCluster::name(at)), &self.replicas.log(at).join("\n"));
+        }
+        let frames: Vec<String> = self.witness.take().iter().map(|frame| format!("{frame:?}")).collect();
+        write("frames", &frames.join("\n"));
+        let described = format!("{:?}", self.replicas.try_describe());
+        write("described", &described);
+        println!("  {described:.1500}\n  more is in {}", directory.display());
+    }
+}

@@ -1,0 +1,171 @@
+//! The objects of the API server. The test writes what kubelets would.
+
+use std::net::IpAddr;
+
+use kube::api::{DeleteParams, ListParams};
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+
+use super::host::{Dual, Host, NODES, OTHERS, SELECTED};
+use super::wait::until;
+use crate::harness::{self, Api, Kind, external_pool, range};
+
+/// The ExternalIPPools that every case finds.
+pub const POOLS: [&str; 2] = ["four", "six"];
+
+pub struct Objects {
+    pub api: Api,
+    pub runtime: Handle,
+}
+
+fn namespace(kind: Kind) -> &'static str {
+    if kind == Kind::Pod { "default" } else { "" }
+}
+
+/// The `appliedTo` that selects Pods by their names.
+fn applied_to<P: ToString>(pods: &[P]) -> Value {
+    let names: Vec<String> = pods.iter().map(ToString::to_string).collect();
+    json!({"podSelector": {"matchExpressions": [{"key": "app", "operator": "In", "values": names}]}})
+}
+
+impl Objects {
+    /// Declares the Nodes and the pools. Routed Pods are in the CIDRs of their Nodes, and bridged ones in IPPools.
+    pub fn declare_lan(&self) {
+        for number in NODES {
+            let host = Host::Node(number);
+            let mut node = harness::node(&host.to_string());
+            let addresses = host.addresses().map(|it| json!({"type": "InternalIP", "address": it}));
+            node["status"]["addresses"] = json!(addresses);
+            if number <= 2 {
+                let cidrs = [format!("10.24{number}.0.0/16"), format!("fd44:{number}::/64")];
+                node["spec"] = json!({"podCIDR": cidrs[0], "podCIDRs": cidrs});
+            }
+            self.create(Kind::Node, &node);
+        }
+        let four = [range("10.88.3.11", "10.88.3.19"), range("10.88.4.11", "10.88.4.19")];
+        let six = [range("fd88::3:11", "fd88::3:19"), range("fd88::4:11", "fd88::4:19")];
+        self.create(Kind::IpPool, &harness::pool("pods-four", &four, "10.88.0.1", 16));
+        self.create(Kind::IpPool, &harness::pool("pods-six", &six, "fd88::1", 64));
+        self.create_pool(POOLS[0], "10.88.200.1", "10.88.200.254", None);
+        self.create_pool(POOLS[1], "fd88::e:1", "fd88::e:ff", None);
+    }
+
+    /// Undoes what a case has done. Pools that it has made stay, so their names and ranges are its own.
+    pub fn heal(&self) {
+        self.delete_all(Kind::Egress, &ListParams::default());
+        let pods = [SELECTED, OTHERS].concat();
+        let names: Vec<String> = pods.iter().map(ToString::to_string).collect();
+        self.delete_all(Kind::Pod, &ListParams::default().labels(&format!("app notin ({})", names.join(","))));
+        for pod in pods {
+            if self.get(Kind::Pod, &pod.to_string()).is_null() {
+                self.create_pod(&pod.to_string(), pod, &pod.addresses());
+            }
+        }
+        self.confine(&POOLS, None);
+        self.set_capacities(None);
+        for node in NODES {
+            self.patch(Kind::Node, &Host::Node(node).to_string(), &json!({"spec": {"unschedulable": null}}));
+        }
+    }
+
+    pub fn create(&self, kind: Kind, object: &Value) {
+        self.runtime.block_on(self.api.create(kind, object));
+    }
+
+    /// An object, or null.
+    pub fn get(&self, kind: Kind, name: &str) -> Value {
+        self.runtime.block_on(self.api.get(kind, namespace(kind), name)).unwrap_or_default()
+    }
+
+    pub fn patch(&self, kind: Kind, name: &str, patch: &Value) {
+        self.runtime.block_on(self.api.patch(kind, namespace(kind), name, patch));
+    }
+
+    pub fn delete(&self, kind: Kind, name: &str) {
+        self.runtime.block_on(self.api.delete_now(kind, namespace(kind), name));
+    }
+
+    fn delete_all(&self, kind: Kind, which: &ListParams) {
+        let (all, now) = (self.api.of(kind, namespace(kind)), DeleteParams::default().grace_period(0));
+        self.runtime.block_on(all.delete_collection(&now, which)).map(drop).expect("the API server deletes them");
+    }
+
+    /// Creates a Pod that runs in the namespace of `host`. Its label `app` is its name.
+    pub fn create_pod(&self, name: &str, host: Host, addresses: &[IpAddr]) {
+        let Host::Pod(node, _) = host else { panic!("{host} is no Pod") };
+        let spec = json!({"nodeName": Host::Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
+        let metadata = json!({"namespace": "default", "name": name, "labels": {"app": name}});
+        self.create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
+        let all: Vec<Value> = addresses.iter().map(|it| json!({"ip": it})).collect();
+        let status = json!({"status": {"phase": "Running", "podIP": addresses[0], "podIPs": all}});
+        self.runtime.block_on(self.api.patch_status(Kind::Pod, "default", name, "kubelet", &status));
+    }
+
+    /// Creates an ExternalIPPool.
+    pub fn create_pool(&self, name: &str, start: &str, end: &str, subnet: Option<Value>) {
+        let mut pool = external_pool(name, &[range(start, end)]);
+        if let Some(subnet) = subnet {
+            pool["spec"]["subnetInfo"] = subnet;
+        }
+        self.create(Kind::ExternalIpPool, &pool);
+    }
+
+    /// Lets only the Node of this name carry the addresses of some pools, or every Node.
+    pub fn confine(&self, pools: &[&str], node: Option<&str>) {
+        let labels = node.map(|node| json!({"kubernetes.io/hostname": node}));
+        for pool in pools {
+            self.patch(Kind::ExternalIpPool, pool, &json!({"spec": {"nodeSelector": {"matchLabels": labels}}}));
+        }
+    }
+
+    /// Lets each Node carry so many addresses, or as many as is the default.
+    pub fn set_capacities(&self, capacity: Option<usize>) {
+        let annotations = json!({"node.antrea.io/max-egress-ips": capacity.map(|it| it.to_string())});
+        for node in NODES {
+            self.patch(Kind::Node, &Host::Node(node).to_string(), &json!({"metadata": {"annotations": annotations}}));
+        }
+    }
+
+    /// Creates an Egress for some Pods, with an address of each of the usual pools.
+    pub fn create_egress<P: ToString>(&self, name: &str, pods: &[P], addresses: Dual) {
+        self.create_egress_with(name, pods, json!({"externalIPPools": POOLS, "egressIPs": addresses}));
+    }
+
+    /// Creates an Egress for some Pods, with these fields.
+    pub fn create_egress_with<P: ToString>(&self, name: &str, pods: &[P], mut fields: Value) {
+        fields["appliedTo"] = applied_to(pods);
+        self.create(Kind::Egress, &harness::egress(name, &fields));
+    }
+
+    /// Waits until the status of an Egress says that a Node carries it.
+    #[track_caller]
+    pub fn expect_assigned(&self, egress: &str, node: u8) {
+        let node = Host::Node(node).to_string();
+        let fits = |it: &(String, Value)| it.0 == node && it.1["status"] == "True";
+        until(&format!("the status of {egress} names {node}"), || self.assignment(egress), fits);
+    }
+
+    /// Waits until the status of an Egress names no Node, and gives a reason with these words.
+    #[track_caller]
+    pub fn expect_unassigned(&self, egress: &str, words: &str) {
+        let fits = |it: &(String, Value)| it.0.is_empty() && denies(&it.1, words);
+        until(&format!("the status of {egress} names no Node, and says {words:?}"), || self.assignment(egress), fits);
+    }
+
+    /// The `egressNode` of an Egress, and its condition `IPAssigned`.
+    pub fn assignment(&self, egress: &str) -> (String, Value) {
+        let egress = self.get(Kind::Egress, egress);
+        (egress["status"]["egressNode"].as_str().unwrap_or_default().to_owned(), condition(&egress, "IPAssigned"))
+    }
+}
+
+/// A condition of an object, or null.
+pub fn condition(object: &Value, name: &str) -> Value {
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.find(|it| it["type"] == name).cloned().unwrap_or_default()
+}
+
+/// Whether a condition is false, with a message that contains these words.
+pub fn denies(condition: &Value, words: &str) -> bool {
+    condition["status"] == "False" && condition["message"].as_str().is_some_and(|it| it.contains(words))
+}

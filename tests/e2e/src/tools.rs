@@ -1,0 +1,32 @@
+//! The programs that the tests run. `cargo xtask` installs or builds them first: no test does.
+
+use std::path::PathBuf;
+
+use holdfast_test_support::binary;
+
+/// The directory of the pinned tools.
+pub fn tools() -> PathBuf {
+    std::env::var_os("HOLDFAST_TOOLS").expect("the tools are unknown: run this through `cargo xtask`").into()
+}
+
+/// A pinned tool, such as `kubectl`.
+#[track_caller]
+pub fn tool(name: &str) -> PathBuf {
+    let path = tools().join(name);
+    assert!(path.exists(), "{} is missing: `cargo xtask tools` installs it", path.display());
+    path
+}
+
+/// A file that is built beside the `holdfast` binary, such as `holdfast-ipam`.
+#[track_caller]
+pub fn built(name: &str) -> PathBuf {
+    let path = binary().with_file_name(name);
+    assert!(path.exists(), "{} is missing: run this through `cargo xtask`, which builds it", path.display());
+    path
+}
+
+/// The `holdfast` binary of the last release.
+#[track_caller]
+pub fn released() -> PathBuf {
+    tool("released/holdfast")
+}

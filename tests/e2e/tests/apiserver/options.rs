@@ -1,0 +1,155 @@
+//! `deploy/options` and `deploy/chart`: every option applies with every mode, and the chart makes the same objects.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use holdfast_e2e::control_plane::control_plane;
+use holdfast_e2e::tools::tool;
+use holdfast_test_support::{holdfast, run};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::base::applied_versions;
+
+const ROOT: &str = holdfast_test_support::ROOT;
+const MODES: [&str; 3] = ["deploy", "deploy/antrea", "deploy/agent"];
+const OPTIONS: [&str; 4] = ["cert-manager", "prometheus", "five-replicas", "development"];
+
+/// The definitions that some options need.
+const DEFINITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/apiserver/option-definitions.yaml");
+
+/// An operator's own kustomization, beside a checkout: a mode with an option, in a Namespace of its own.
+fn kustomization(mode: &str, option: &str, namespace: &str) -> TempDir {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    std::os::unix::fs::symlink(ROOT, directory.path().join("holdfast")).expect("a link");
+    let has_own =
+        ["deploy/agent", "deploy/gateway"].contains(&mode) && ["five-replicas", "development"].contains(&option);
+    let prefix = if has_own { "agent-" } else { "" };
+    let text = json!({
+        "resources": [format!("holdfast/{mode}")],
+        "components": [format!("holdfast/deploy/options/{prefix}{option}")],
+        "namespace": namespace,
+    });
+    std::fs::write(directory.path().join("kustomization.yaml"), text.to_string()).expect("writes");
+    directory
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("text")
+}
+
+#[test]
+fn every_option_applies_with_every_mode_and_again_without_a_change() {
+    // The Namespaces share the objects without one, such as the role.
+    let control_plane = control_plane();
+    control_plane.kubectl(&["apply", "--server-side", "-f", DEFINITIONS]).expect(0);
+    control_plane.kubectl(&["wait", "--for=condition=Established", "--timeout=60s", "-f", DEFINITIONS]).expect(0);
+    for mode in MODES {
+        for option in OPTIONS {
+            let namespace = format!("{}-{option}", mode.replace('/', "-"));
+            let own = kustomization(mode, option, &namespace);
+            let apply = ["apply", "--server-side", "--validate=strict", "-k", text(own.path())];
+            control_plane.kubectl(&apply).expect(0);
+            let before = applied_versions(&control_plane, text(own.path()));
+            // The API server would warn of Pods that the Namespace does not admit.
+            assert_eq!(control_plane.kubectl(&apply).expect(0).err, "");
+            assert_eq!(applied_versions(&control_plane, text(own.path())), before, "{mode} {option}");
+            control_plane.kubectl(&["delete", "namespace", &namespace, "--wait=false"]).expect(0);
+        }
+    }
+    let gateway = kustomization("deploy/gateway", "development", "gateway");
+    control_plane.kubectl(&["apply", "--server-side", "--validate=strict", "-k", text(gateway.path())]).expect(0);
+    control_plane.kubectl(&["delete", "namespace", "gateway", "--wait=false"]).expect(0);
+    control_plane.kubectl(&["delete", "-f", DEFINITIONS]).expect(0);
+    control_plane.kubectl(&["apply", "--server-side", "-k", &format!("{ROOT}/deploy")]).expect(0);
+}
+
+/// The objects of a manifest by kind and name, without the Namespace, which Helm makes by itself.
+fn objects(manifest: &str) -> BTreeMap<(String, String), Value> {
+    let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).expect("is YAML");
+    let name = |value: &Value| value.as_str().expect("text").to_owned();
+    let keyed = objects.into_iter().map(|it| ((name(&it["kind"]), name(&it["metadata"]["name"])), it));
+    keyed.filter(|((kind, _), _)| kind != "Namespace").collect()
+}
+
+fn template(namespace: &str) -> Command {
+    let mut helm = Command::new(tool("helm"));
+    helm.args(["template", "holdfast", &format!("{ROOT}/deploy/chart"), "--namespace", namespace]);
+    // Otherwise it is that of an old cluster.
+    helm.args(["--kube-version", "1.36.0"]);
+    helm
+}
+
+fn by_helm(namespace: &str, values: &[&str]) -> BTreeMap<(String, String), Value> {
+    objects(&run(template(namespace).args(values)).expect(0).out)
+}
+
+#[test]
+fn the_chart_makes_the_same_objects() {
+    let control_plane = control_plane();
+    let by_kustomize =
+        |directory: &Path| objects(&control_plane.kubectl(&["kustomize", text(directory)]).expect(0).out);
+    let settings = ["--set=mode=standalone", "--set=mode=antrea", "--set=agent.enabled=true,hostNetwork=true"];
+    for (mode, value) in MODES.into_iter().zip(settings) {
+        assert_eq!(by_helm("holdfast", &[value]), by_kustomize(&Path::new(ROOT).join(mode)), "{mode}");
+        for (option, values) in OPTIONS.into_iter().zip([
+            &["--set=certManager=true"][..],
+            &["--set=prometheus=true"],
+            &["--set=replicas=5"],
+            &["--set=replicas=1", "--set=storage=1Gi"],
+        ]) {
+            let own = kustomization(mode, option, "holdfast");
+            assert_eq!(by_helm("holdfast", &[values, &[value]].concat()), by_kustomize(own.path()), "{mode} {option}");
+        }
+    }
+}
+
+#[test]
+fn the_chart_has_agents_for_second_networks_with_their_own_values() {
+    let _control_plane = control_plane();
+    let values = [
+        "--set=agent.enabled=true,agent.cniBinDir=/cni,agent.networks.lan\\.conflist=text",
+        "--set=roles.node.users[0]=alice,pod.nodeSelector.disk=fast",
+    ];
+    let made = by_helm("other", &values);
+    let object = |kind: &str, name: &str| made[&(kind.to_owned(), name.to_owned())].clone();
+    assert!(object("StatefulSet", "holdfast")["spec"]["template"]["spec"]["hostNetwork"].is_null());
+    assert_eq!(object("Service", "replica-2")["metadata"]["namespace"], "other");
+    assert_eq!(object("ConfigMap", "holdfast-networks")["data"], json!({"lan.conflist": "text"}));
+    let roles = object("ConfigMap", "holdfast-roles").to_string();
+    assert!(roles.contains("alice") && roles.contains("system:serviceaccount:other:holdfast-agent"), "{roles}");
+    let agents = object("DaemonSet", "holdfast-agent");
+    let pod = &agents["spec"]["template"]["spec"];
+    assert!(pod["nodeSelector"]["disk"].is_null(), "every Node needs an agent");
+    assert!(pod["volumes"].as_array().expect("a list").iter().any(|it| it["hostPath"]["path"] == "/cni"), "{pod}");
+}
+
+#[test]
+fn the_chart_makes_the_same_gateway_and_refuses_it_beside_antrea() {
+    const GATEWAY: &str = "--set=agent.enabled=true,agent.egressGateway=true,hostNetwork=true";
+    let control_plane = control_plane();
+    for (mode, option, values) in [
+        ("deploy/agent", "egress-gateway", "--set=agent.ipam=true"),
+        ("deploy/gateway", "five-replicas", "--set=agent.ipam=false,replicas=5"),
+    ] {
+        let own = kustomization(mode, option, "holdfast");
+        let by_kustomize = objects(&control_plane.kubectl(&["kustomize", text(own.path())]).expect(0).out);
+        assert_eq!(by_helm("holdfast", &[GATEWAY, values]), by_kustomize, "{mode} {option}");
+    }
+
+    let made = by_helm("holdfast", &[GATEWAY, "--set=agent.ipam=false,agent.options.HOLDFAST_UNKNOWN_PODS=drop"]);
+    let agents = made[&("DaemonSet".to_owned(), "holdfast-agent".to_owned())].to_string();
+    for absent in ["--install", "holdfast-networks", "HOLDFAST_NETWORKS"] {
+        assert!(!agents.contains(absent), "{absent} is in {agents}");
+    }
+    let help = holdfast(&["agent", "--help"]).expect(0).out;
+    for variable in ["HOLDFAST_AGENT_GATEWAY", "HOLDFAST_UNKNOWN_PODS"] {
+        assert!(agents.contains(variable) && help.contains(variable), "{variable}");
+    }
+
+    for (value, needed) in [("--set=mode=antrea", "the mode standalone"), ("--set=agent.enabled=false", "agents")] {
+        let refused = run(template("holdfast").args([GATEWAY, value])).expect(1).err;
+        assert!(refused.contains(&format!("agent.egressGateway needs {needed}")), "{refused}");
+    }
+}

@@ -1,0 +1,62 @@
+//! The Egress gateway on a LAN of network namespaces (`lan/hosts`), checked by the packets on that LAN.
+//!
+//! The cases assert the order of events, and only print how long anything took.
+
+mod addresses;
+mod connections;
+mod fencing;
+mod leases;
+mod operation;
+mod scale;
+mod selection;
+mod sources;
+
+use std::process::ExitCode;
+
+use holdfast_e2e::case;
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lan::{self, Case, Suite};
+
+fn main() -> ExitCode {
+    let traffic: &[Case<Lab>] = &[
+        case!(sources::every_pod_leaves_by_every_node),
+        case!(sources::traffic_within_and_into_the_cluster_is_untouched),
+        case!(sources::the_destination_counts_after_dnat_and_may_be_excepted),
+        case!(sources::packets_of_1500_bytes_pass_the_tunnel),
+        case!(sources::an_egress_address_answers_only_echo),
+        case!(sources::bandwidth_limits_what_pods_send),
+        case!(selection::a_pod_that_is_no_longer_selected_loses_the_address),
+        case!(selection::the_next_pod_with_an_address_inherits_nothing),
+        case!(selection::the_older_of_two_egresses_wins),
+        case!(selection::nothing_leaves_while_an_egress_is_unplaced),
+        case!(selection::an_unknown_pod_passes_or_is_held),
+        case!(addresses::a_pod_uses_the_first_placed_address_of_its_family),
+        case!(addresses::a_static_address_is_carried_by_the_one_node_that_has_it),
+        case!(addresses::an_address_that_a_foreign_host_answers_for_is_not_taken),
+        case!(addresses::traffic_leaves_by_the_gateway_of_its_pool),
+        case!(addresses::a_vlan_and_an_unknown_subnet_are_refused),
+        case!(addresses::a_pool_does_not_take_a_static_address_from_its_node),
+        case!(addresses::a_refused_address_fails_alone_and_a_dead_link_withdraws_its_node),
+        case!(connections::all_survive_a_drain),
+        case!(connections::a_former_egress_node_forwards_no_reply),
+        case!(connections::those_that_have_their_own_port_survive_a_power_cut),
+        case!(connections::those_of_a_bridged_pod_within_its_lan_are_left_alone),
+        case!(operation::an_upgrade_moves_nothing_and_loses_no_packet),
+        case!(operation::the_lease_of_a_restart_outlasts_its_leader),
+        case!(operation::an_agent_gives_up_if_cordoned_or_told_to),
+        case!(operation::other_marks_tables_and_ports_replace_the_former_ones),
+        case!(operation::what_somebody_deletes_is_repaired),
+        case!(operation::cleanup_and_uninstall_leave_a_node_as_it_was),
+        case!(operation::verbs_and_metrics_show_what_is_realised),
+        case!(scale::many_egresses_rest_and_fail_over),
+    ];
+    let failover: &[Case<Lab>] = &[
+        case!(leases::no_address_lapses_when_leaders_are_killed),
+        case!(leases::without_a_quorum_addresses_are_dropped_or_kept),
+        case!(leases::a_kept_address_is_not_taken_while_its_node_answers),
+        case!(leases::placements_stay_when_half_of_the_agents_vanish),
+        case!(leases::wrong_clocks_lengthen_no_lease),
+        case!(fencing::random_faults_never_give_an_address_two_nodes),
+    ];
+    lan::main(vec![Suite::new("traffic", traffic), Suite::new("failover", failover)])
+}

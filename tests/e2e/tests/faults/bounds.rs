@@ -1,0 +1,225 @@
+//! Queues, disks and open files that run out.
+
+use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt;
+
+use futures::future::join_all;
+use holdfast_api::v1::command::Action;
+use holdfast_api::v1::{Drain, PutNode, SnapshotRequest, StatusRequest};
+use holdfast_api::{Client, ClientError};
+use holdfast_e2e::disk::Disk;
+use holdfast_e2e::fault_cluster::FaultCluster;
+use holdfast_test_support::eventually;
+use holdfast_test_support::requests::{grant, holder, large_node, only, propose, put_pool, release};
+use rustix::process::Signal;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpSocket, TcpStream};
+
+/// The queue is bounded. Commands beyond it are refused and succeed when retried.
+#[tokio::test]
+async fn commands_beyond_the_queue_are_refused_at_once() {
+    let (waiting, entry, clients) = (8, 4, 100);
+    let group = FaultCluster::formed(3, &["--waiting-commands", "8", "--entry-commands", "4"]).await;
+    let pool = propose([put_pool("pods", "10.0.0.0/16")]);
+    group.client().propose_repeatedly(pool).await.expect("a group that is formed");
+    let leader = group.leader().await;
+    let followers: Vec<_> = (0..3).filter(|number| *number != leader).collect();
+    // Nothing is committed while the followers are stopped, so every command waits.
+    for number in &followers {
+        group.signal(*number, Signal::STOP);
+    }
+    let client = group.client_of(leader);
+    let (answers, mut first) = tokio::sync::mpsc::unbounded_channel();
+    let asked: Vec<_> = (0..clients)
+        .map(|number| {
+            let (client, answers) = (client.clone(), answers.clone());
+            tokio::spawn(async move {
+                let answer = client.propose(propose([grant(&format!("owner-{number}"), "pods", None)])).await;
+                // Sending fails once the test has all the answers that it needs.
+                drop(answers.send(answer.clone()));
+                answer
+            })
+        })
+        .collect();
+    for _ in 0..clients - waiting - entry {
+        let answer = first.recv().await.expect("each client says what it heard");
+        let refused = answer.expect_err("nothing can be committed");
+        assert!(matches!(refused, ClientError::Overloaded { .. }), "{refused:?}");
+    }
+    for number in &followers {
+        group.signal(*number, Signal::CONT);
+    }
+    let answers = join_all(asked).await.into_iter().map(|answer| answer.expect("no client panics"));
+    let refused = answers.filter(|answer| matches!(answer, Err(ClientError::Overloaded { .. }))).count();
+    assert!(refused >= clients - waiting - entry, "{refused}");
+    eventually("it goes on by itself", async || {
+        group.client().propose(propose([grant("later", "pods", None)])).await.ok()
+    })
+    .await;
+    group.assert_equal_digests().await;
+    println!("{refused} of {clients} at once were refused, with room for {waiting} and {entry} in flight");
+}
+
+const SIZE: u64 = 160 << 20;
+const WATERMARK: u64 = 64 << 20;
+
+/// Repeats a command until it is refused, and returns the error.
+async fn refused(client: &Client, action: impl Fn() -> Action) -> ClientError {
+    eventually("the leader learns that the disks are full", async || client.propose(propose([action()])).await.err())
+        .await
+}
+
+fn put_node(name: &str) -> Action {
+    Action::PutNode(PutNode { name: name.to_owned(), uid: "u".to_owned(), ready: true, ..PutNode::default() })
+}
+
+fn drain(node: &str) -> Action {
+    Action::Drain(Drain { node: node.to_owned(), force: true })
+}
+
+/// As disks fill, the leader first refuses new grants, then every command. No replica stops, and the others can still
+/// elect a new leader. Once there is room, the group accepts commands again by itself.
+#[tokio::test]
+async fn full_disks_refuse_grants_first_and_stop_no_replica() {
+    let options = ["--disk-watermark", &WATERMARK.to_string()];
+    let mut group = FaultCluster::new(3, &options);
+    let places: Vec<_> = group.replicas.iter().map(|replica| replica.data.clone()).collect();
+    let disks: Vec<_> = places.iter().map(|place| Disk::in_memory(place, SIZE)).collect();
+    (0..3).for_each(|number| group.start(number));
+    group.leader().await;
+    let client = group.client();
+    let setup = propose([
+        put_pool("pods", "10.0.0.0/24"),
+        grant("a", "pods", None),
+        grant("b", "pods", Some("10.0.0.9")),
+        put_node("node"),
+    ]);
+    client.propose_repeatedly(setup).await.expect("a group that is formed");
+    let reserve = |number: usize| places[number].join("disk-reserve").exists();
+    eventually("each has its disk reserve", async || (0..3).all(reserve).then_some(())).await;
+
+    // Two of three disks are below the watermark. The leader refuses to grant or move addresses.
+    for number in [1, 2] {
+        disks[number].leave(WATERMARK - 1);
+    }
+    let full = ClientError::DiskFull { voters_with_room: 1, quorum: 2 };
+    assert_eq!(refused(&client, || grant("c", "pods", Some("10.0.0.10"))).await, full);
+    assert_eq!(client.propose(propose([drain("node")])).await, Err(full.clone()));
+    // A call that both frees and grants is refused as a whole.
+    let both = client.propose(propose([release("a"), grant("d", "pods", None)])).await;
+    assert!(matches!(both, Err(ClientError::DiskFull { .. })), "{both:?}");
+    let freed = client.propose(propose([release("b")])).await.expect("what frees goes on");
+    assert!(only(freed).expect("a release is never refused").changed);
+    let read = client.list_addresses(holder("10.0.0.9", false)).await.expect("what reads goes on");
+    assert_eq!(read.items, []);
+
+    // Below a quarter of the watermark every command is refused. On a full disk, a replica removes its disk reserve, so
+    // that votes can still be written.
+    (0..3).for_each(|number| disks[number].leave(WATERMARK / 4 - 1));
+    eventually("nothing is taken at all", async || client.propose(propose([release("e")])).await.err()).await;
+    (0..3).for_each(|number| disks[number].leave(0));
+    eventually("each removes its disk reserve", async || (!(0..3).any(reserve)).then_some(())).await;
+    let backup = client.snapshot(SnapshotRequest {}).await;
+    assert!(matches!(&backup, Err(ClientError::Refused { why }) if why.contains("no room on disk")), "{backup:?}");
+    let leader = group.leader().await;
+    group.kill(leader);
+    let next = group.leader().await;
+    assert_ne!(next, leader, "the others elect one with the space of the disk reserve");
+    group.start(leader);
+    let read = client.list_addresses(holder("10.0.0.9", false)).await.expect("what reads goes on");
+    assert_eq!(read.items, []);
+    let still = client.propose(propose([release("a")])).await;
+    assert!(matches!(still, Err(ClientError::DiskFull { .. })), "{still:?}");
+
+    (0..3).for_each(|number| disks[number].empty());
+    eventually("it takes again by itself", async || {
+        client.propose(propose([grant("c", "pods", Some("10.0.0.10"))])).await.ok()
+    })
+    .await;
+    assert!((0..3).all(|number| group.runs(number)), "no replica ended");
+    group.assert_equal_digests().await;
+    drop(group);
+    drop(disks);
+}
+
+/// However much is written, the log's files and the snapshots before the newest two are removed.
+#[tokio::test]
+async fn the_log_and_the_snapshots_stay_bounded() {
+    let group = FaultCluster::formed(1, &["--snapshot-log-bytes", "3MiB", "--snapshot-keep-entries", "0"]).await;
+    let data = &group.replicas[0].data;
+    let first = data.join("log/r-00_000_000_000_000_000_000.wal");
+    assert!(first.exists());
+    let client = group.client().with_timeout(std::time::Duration::from_mins(1));
+    // Each entry has 0.6 MB, and a file of the log has 32 MiB.
+    let mut entries = 0;
+    while first.exists() {
+        client.propose_repeatedly(propose((0..100).map(large_node))).await.expect("a group that is formed");
+        entries += 1;
+        assert!(entries < 500, "the log is not purged");
+    }
+    let snapshots = || std::fs::read_dir(data.join("snapshots")).expect("it is there").count();
+    eventually("two snapshots are kept", async || (snapshots() == 2).then_some(())).await;
+}
+
+/// Opens this many connections from a loopback address to a replica. Returns those that the replica serves.
+async fn hold_open(from: Ipv4Addr, to: &str, count: usize) -> Vec<TcpStream> {
+    let to = to.parse().expect("an address");
+    let mut open = Vec::new();
+    for _ in 0..count {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind((from, 0).into()).expect("a loopback address");
+        let mut stream = socket.connect(to).await.expect("it listens");
+        // A replica sends its HTTP/2 settings on a connection that it serves, and closes any other.
+        if matches!(stream.read(&mut [0; 1]).await, Ok(1)) {
+            open.push(stream);
+        }
+    }
+    open
+}
+
+/// Clients cannot use up a replica's open files. Each client address has a share of the connections. The replica can
+/// still open its own files, and goes on serving those who are connected.
+#[tokio::test]
+async fn connections_do_not_use_up_the_open_files() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let few = dir.path().join("few-files");
+    let script = format!(
+        "#!/bin/sh\nulimit -n 128\nulimit -S -n 64\nexec '{}' \"$@\"\n",
+        holdfast_test_support::binary().display()
+    );
+    std::fs::write(&few, script).expect("writes");
+    std::fs::set_permissions(&few, std::fs::Permissions::from_mode(0o755)).expect("it is ours");
+    let mut group = FaultCluster::new(3, &[]);
+    group.replicas[0].program = few;
+    (0..3).for_each(|number| group.start(number));
+    group.leader().await;
+    let (client, to) = (group.client_of(0), group.replicas[0].address.clone());
+    client.propose_repeatedly(propose([put_pool("pods", "10.0.0.0/24")])).await.expect("a group that is formed");
+
+    let of_one = hold_open(Ipv4Addr::new(127, 9, 9, 1), &to, 40).await;
+    assert_eq!(of_one.len(), 16, "a quarter of half of its hard limit, to which it has raised the soft one");
+    let other = group.client_of(0).propose(propose([grant("a", "pods", None)])).await;
+    assert!(only(other.expect("another address has its own share")).is_ok());
+    let mut all = of_one;
+    for last in 2..8 {
+        all.extend(hold_open(Ipv4Addr::new(127, 9, 9, last), &to, 20).await);
+    }
+    assert!(all.len() < 64, "{} and those of clients and of the other replicas", all.len());
+    client.propose(propose([grant("b", "pods", None)])).await.expect("what is connected goes on");
+    client.snapshot(SnapshotRequest::default()).await.expect("it has files left");
+    eventually("the snapshot is there", async || {
+        group
+            .status(1)
+            .await
+            .ok()
+            .and(client.status(StatusRequest {}).await.ok()?.snapshot_index.is_some().then_some(()))
+    })
+    .await;
+    assert!(group.runs(0));
+    drop(all);
+    eventually("others are served again", async || {
+        group.client_of(0).propose(propose([grant("c", "pods", None)])).await.ok()
+    })
+    .await;
+    group.assert_equal_digests().await;
+}

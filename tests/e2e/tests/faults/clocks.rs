@@ -1,0 +1,105 @@
+//! Sets the clocks of real replicas years ahead and back.
+
+use holdfast_api::Client;
+use holdfast_api::v1::command::Action;
+use holdfast_api::v1::{
+    Grant, ListPoolsRequest, Owner, Pool, PutPool, Reference, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec,
+};
+use holdfast_e2e::clock::Clock;
+use holdfast_e2e::fault_cluster::FaultCluster;
+use holdfast_test_support::eventually;
+use holdfast_test_support::requests::{grant, named, only, propose, put_pool, release};
+
+/// Declares a pool whose freed addresses cool down for this long.
+fn cooling_pool(name: &str, cidr: &str, cool_down: &str) -> Action {
+    let Action::PutPool(put) = put_pool(name, cidr) else { unreachable!("it is a pool") };
+    Action::PutPool(PutPool { cool_down: cool_down.to_owned(), ..put })
+}
+
+/// A pool as it is now.
+async fn pool(client: &Client, name: &str) -> Pool {
+    let request = ListPoolsRequest { name: name.to_owned(), ..ListPoolsRequest::default() };
+    client.list_pools(request).await.expect("a group that is whole").items.remove(0)
+}
+
+/// Declares and deletes a StatefulSet that retains one address of a pool for this long.
+async fn retain(client: &Client, pool: &str, when_deleted: &str) {
+    let id = Some(Reference { namespace: "db".to_owned(), ..named("StatefulSet", pool) });
+    let spec = ReserveSpec {
+        replicas: 1,
+        pools: vec![pool.to_owned()],
+        contiguity: "preferred".to_owned(),
+        when_scaled: "retain".to_owned(),
+        when_deleted: when_deleted.to_owned(),
+        ..ReserveSpec::default()
+    };
+    let reserve = Action::Reserve(Reserve { id: id.clone(), uid: pool.to_owned(), spec: Some(spec) });
+    // Only an ordinal that has had a Pod is retained (R6.5).
+    let pod = Reference { namespace: "db".to_owned(), ..named("Pod", &format!("{pool}-0")) };
+    let owner = Owner {
+        namespace: pod.namespace.clone(),
+        name: pod.name.clone(),
+        uid: pod.name.clone(),
+        stateful_set: id.clone().map(|id| Reference { ordinal: Some(0), ..id }),
+        ..Owner::default()
+    };
+    let bind = Action::Grant(Grant { owner: Some(owner), pools: vec![pool.to_owned()], ..Grant::default() });
+    let unbind = Action::ReleaseGrant(ReleaseGrant { uid: pod.name.clone(), owner: Some(pod), revision: None });
+    for action in [reserve, bind, unbind, Action::ReleaseReservation(ReleaseReservation { id, uid: pool.to_owned() })] {
+        let answer = client.propose_repeatedly(propose([action])).await.expect("a group that is whole");
+        only(answer).expect("it is not refused");
+    }
+}
+
+/// Asserts that time passes as it should: a short cool-down and a short retention end, and long ones do not.
+async fn time_goes_on(client: &Client, round: &str) {
+    retain(client, "retained", "300ms").await;
+    for action in [grant(round, "short", None), release(round)] {
+        client.propose_repeatedly(propose([action])).await.expect("a group that is whole");
+    }
+    eventually("a short cool-down ends", async || (pool(client, "short").await.cooling == 0).then_some(())).await;
+    eventually("a short retention ends", async || (pool(client, "retained").await.used == 0).then_some(())).await;
+    let long = pool(client, "long").await;
+    assert_eq!((long.cooling, long.used), (1, 1), "a day has not passed: {round}");
+}
+
+/// Clocks are set ten years ahead and back, while a replica leads and before one is elected. Nothing ends early, and
+/// nothing hangs.
+#[tokio::test]
+async fn a_clock_ten_years_off_ends_nothing_early_and_hangs_nothing() {
+    let clocks: Vec<_> = (0..3).map(|_| Clock::real()).collect();
+    let set = |number: usize, offset: &str| clocks[number].set(offset);
+    let mut group = FaultCluster::new(3, &[]);
+    for (number, clock) in clocks.iter().enumerate() {
+        let variables = clock.environment().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        group.replicas[number].environment.extend(variables);
+        group.start(number);
+    }
+    let mut leader = group.leader().await;
+    let client = group.client();
+    let pools = propose([
+        cooling_pool("short", "10.0.0.0/24", "300ms"),
+        cooling_pool("long", "10.1.0.0/24", "1d"),
+        put_pool("retained", "10.2.0.0/24"),
+    ]);
+    client.propose_repeatedly(pools).await.expect("a group that is formed");
+    retain(&client, "long", "1d").await;
+    for action in [grant("a", "long", None), release("a")] {
+        client.propose_repeatedly(propose([action])).await.expect("a group that is formed");
+    }
+    time_goes_on(&client, "now").await;
+    for offset in ["+10y", "-10y", "+0"] {
+        set(leader, offset);
+        time_goes_on(&client, &format!("the leader's clock at {offset}")).await;
+    }
+    for offset in ["+10y", "-10y", "+0"] {
+        (0..3).for_each(|number| set(number, offset));
+        group.kill(leader);
+        let next = group.leader().await;
+        time_goes_on(&client, &format!("a leader elected at {offset}")).await;
+        group.start(leader);
+        leader = next;
+        group.quiescent().await;
+    }
+    group.assert_equal_digests().await;
+}

@@ -1,0 +1,50 @@
+//! A disk that hangs. Writes to it wait, and none fails.
+
+use std::fs;
+
+use holdfast_api::v1::LeaderTransferRequest;
+use holdfast_e2e::disk::Disk;
+use holdfast_e2e::fault_cluster::FaultCluster;
+use holdfast_test_support::eventually;
+use holdfast_test_support::requests::{large_node, propose};
+
+/// The resident size of a process, in bytes.
+fn resident(pid: u32) -> u64 {
+    let statm = fs::read_to_string(format!("/proc/{pid}/statm")).expect("it runs");
+    let pages: u64 = statm.split(' ').nth(1).and_then(|pages| pages.parse().ok()).expect("as proc(5) says");
+    pages * rustix::param::page_size() as u64
+}
+
+/// A follower's disk hangs. The group keeps serving, and the follower's memory stays bounded. The follower catches up
+/// once the disk works again.
+#[tokio::test]
+async fn a_follower_with_a_hung_disk_stays_small() {
+    let mut group = FaultCluster::new(3, &[]);
+    let disk = Disk::ext4(&group.replicas[2].data, 256 << 20);
+    (0..3).for_each(|number| group.start(number));
+    group.leader().await;
+    eventually("another one leads", async || {
+        // This fails if `r0` leads already or is not up to date yet.
+        drop(group.client().leader_transfer(LeaderTransferRequest { to: "r0".to_owned() }).await);
+        (group.leader().await == 0).then_some(())
+    })
+    .await;
+    let client = group.client_of(0);
+    disk.hang();
+    let before = resident(group.pid(2));
+    let mut largest = before;
+    // These entries have about 60 MB. Without a bound, the follower could hold them many times, once for each append
+    // that is sent again.
+    for batch in 0..100 {
+        let nodes: Vec<_> = (0..100).map(|number| large_node(batch * 100 + number)).collect();
+        client.propose_repeatedly(propose(nodes)).await.expect("two of three go on");
+        largest = largest.max(resident(group.pid(2)));
+    }
+    disk.go_on();
+    group.assert_equal_digests().await;
+    let grown = (largest - before) >> 20;
+    println!("while its disk hung, a follower grew by {grown} MiB");
+    assert!(grown < 32, "{grown} MiB");
+    drop(group);
+    drop(disk);
+}

@@ -1,0 +1,26 @@
+//! Faults injected into real processes, files, disks and clocks.
+//!
+//! `HOLDFAST_SEED=n` repeats the random choices of a run that printed `n`. It does not repeat the machine's timing.
+
+mod address_model;
+mod archive;
+mod bad_input;
+mod bounds;
+mod catch_up;
+mod clocks;
+mod damage;
+mod failed_writes;
+mod fate;
+mod fixtures;
+mod formation;
+mod hung_disk;
+mod kill;
+mod linearizability;
+mod load;
+mod lost_majority;
+mod members;
+mod memory;
+mod operations;
+mod proxy;
+mod reads;
+mod rotation;

@@ -1,0 +1,172 @@
+//! CNI calls in any order, and kills in the middle of them.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::time::Instant;
+
+use holdfast_e2e::case;
+use holdfast_e2e::cluster::runtime::{
+    GROUP, METRICS, PODS, Runtime, answer, kill, ready_agent, start_agent, start_replica,
+};
+use holdfast_e2e::lan::Case;
+use holdfast_test_support::{binary, command, eventually, http_get, run, seed};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde_json::json;
+
+pub const CASES: &[Case<Runtime>] = &[
+    case!(async a_late_del_takes_nothing_from_the_new_sandbox),
+    case!(async the_network_and_annotations_choose_the_address),
+    case!(async an_add_that_is_overtaken_by_its_del_leaves_nothing),
+    case!(async a_sandbox_outlives_the_journal_and_ends_with_its_namespace),
+    case!(async kills_at_random_points),
+    case!(mode_antrea_refuses_the_plugin),
+];
+
+#[track_caller]
+fn assert_refused(answer: Result<String, String>, why: &str) {
+    let error = answer.expect_err(why);
+    assert!(error.contains(why), "{error}");
+}
+
+async fn a_late_del_takes_nothing_from_the_new_sandbox(runtime: &Runtime) {
+    assert_eq!(answer(runtime.call("ADD", 0, "old", "IP=10.88.100.5;")).as_deref(), Ok("10.88.100.5"));
+    assert_eq!(runtime.add(0, "new").as_deref(), Ok("10.88.100.5"));
+    runtime.del(0, "old");
+    runtime.settles_at(&[("new", "10.88.100.5")]).await;
+    assert_refused(answer(runtime.call("ADD", 1, "taken", "IP=10.88.100.5;")), "is held by Pod default/pod-0");
+    assert_refused(answer(runtime.call("ADD", 0, "stale", "K8S_POD_UID=other;")), "does not have the UID other");
+    runtime.del(0, "new");
+}
+
+async fn the_network_and_annotations_choose_the_address(runtime: &mut Runtime) {
+    runtime.replace(4, Some(json!({"ipam.antrea.io/pod-ips": "10.88.100.7"}))).await;
+    assert_refused(runtime.add(4, "without"), "the network pods names no pools");
+    runtime.pools = Some(["lan"]);
+    assert_eq!(runtime.add(4, "named").as_deref(), Ok("10.88.100.7"));
+    runtime.del(4, "named");
+    runtime.replace(4, Some(json!({"ipam.antrea.io/pod-ips": "10.99.0.7"}))).await;
+    runtime.add(4, "second").expect("the annotation is of another network");
+    runtime.del(4, "second");
+
+    runtime.pools = None;
+    runtime.cluster.kube("annotate namespace default ipam.antrea.io/ippools=lan");
+    runtime.replace(4, Some(json!({}))).await;
+    eventually("the pools of its Namespace count", async || {
+        let container = format!("inherits-{}", rand::random::<u32>());
+        let added = runtime.add(4, &container);
+        runtime.del(4, &container);
+        added.ok()
+    })
+    .await;
+    runtime.settles_at(&[]).await;
+}
+
+async fn an_add_that_is_overtaken_by_its_del_leaves_nothing(runtime: &Runtime) {
+    let counts = |what: &str| http_get(METRICS, "/metrics").contains(what).then_some(());
+    runtime.replica.stop();
+    let call = runtime.call("ADD", 1, "overtaken", "");
+    eventually("the agent has the call", async || counts("adds_in_progress 1")).await;
+    kill(&call);
+    answer(call).expect_err("it was killed");
+    eventually("the agent has stopped waiting", async || counts("abandoned\"} 1")).await;
+    runtime.del(1, "overtaken");
+    runtime.replica.go_on();
+    runtime.settles_at(&[]).await;
+    // The agent has forgotten the DEL, so this is the ledger's answer.
+    assert_refused(runtime.add(1, "overtaken"), "on Node driven has been deleted");
+}
+
+async fn a_sandbox_outlives_the_journal_and_ends_with_its_namespace(runtime: &mut Runtime) {
+    let address = runtime.add(2, "lives").expect("there is room");
+    runtime.add(3, "vanishes").expect("there is room");
+    runtime.kill_agent();
+    std::fs::remove_dir_all(runtime.files.path().join("disk")).expect("removes");
+    run(Command::new("umount").arg(runtime.files.path().join("vanishes"))).expect(0);
+    runtime.agent = ready_agent(&binary(), runtime.files.path());
+    runtime.settles_at(&[("lives", &address)]).await;
+    a_node_has_one_agent(runtime);
+}
+
+fn a_node_has_one_agent(runtime: &Runtime) {
+    let own = runtime.files.path();
+    std::fs::create_dir_all(own.join("clone/disk")).expect("a directory");
+    std::fs::copy(own.join("disk/machine"), own.join("clone/disk/machine")).expect("copies");
+    for (machine, why) in [
+        ("", "another agent runs on this Node"),
+        ("other", "another machine has Pods as Node driven"),
+        ("clone", "another agent of Node driven has not been silent"),
+    ] {
+        println!("{}", start_agent(&binary(), &own.join(machine), GROUP, &[]).line(|line| line.contains(why)));
+    }
+    runtime.del(2, "lives");
+}
+
+/// Each Pod is deleted by force after its ADD, so only its attachment keeps its address from others.
+/// The pool has one address for each Pod, so one that leaks is missed.
+async fn kills_at_random_points(runtime: &mut Runtime) {
+    let mut random = StdRng::seed_from_u64(seed());
+    let began = Instant::now();
+    runtime.add(0, "timed").expect("there is room");
+    runtime.del(0, "timed");
+    let usual = began.elapsed() / 2;
+    let (mut running, mut broken) = (BTreeMap::<usize, (String, String)>::new(), 0);
+    let mut most = 0;
+    for round in 0..200 {
+        most = most.max(running.len());
+        let pod = random.random_range(0..PODS);
+        let (verb, container) = running.remove(&pod).map_or(("ADD", format!("c{round}")), |(it, _)| ("DEL", it));
+        let call = runtime.call(verb, pod, &container, "");
+        // This chooses the moment of the fault.
+        std::thread::sleep(usual.mul_f64(random.random()));
+        let (of_plugin, of_agent) = [(true, false), (false, true), (true, true)][round % 3];
+        if of_plugin {
+            kill(&call);
+        }
+        if of_agent {
+            runtime.kill_agent();
+        }
+        match answer(call) {
+            Ok(address) if verb == "ADD" => {
+                assert!(running.values().all(|(_, other)| *other != address), "{address} twice: {running:?}");
+                running.insert(pod, (container, address));
+            }
+            Ok(_) => {}
+            Err(_) => {
+                broken += 1;
+                runtime.del(pod, &container);
+            }
+        }
+        if verb == "ADD" {
+            runtime.replace(pod, None).await;
+        }
+        if of_agent {
+            runtime.agent = ready_agent(&binary(), runtime.files.path());
+        }
+        runtime.settles_at(&running.values().map(|(container, it)| (&**container, &**it)).collect::<Vec<_>>()).await;
+    }
+    println!("200 kills, of which {broken} broke their call");
+    assert!(broken > 0 && most > 1, "the kills showed nothing: at most {most} sandboxes ran at once");
+    for (pod, (container, _)) in running {
+        runtime.del(pod, &container);
+    }
+    runtime.settles_at(&[]).await;
+    for pod in 0..PODS {
+        runtime.add(pod, &format!("last{pod}")).expect("no address has leaked");
+    }
+    run(command().args(["check", "--endpoints", GROUP])).expect(0);
+}
+
+fn mode_antrea_refuses_the_plugin(runtime: &mut Runtime) {
+    // A leader would end, because this cluster has no Antrea. Every replica refuses alike.
+    let _replica =
+        start_replica(&binary(), &runtime.cluster, "antrea", "127.0.0.1:7602", ",b=127.0.0.1:7603,c=127.0.0.1:7604");
+    answer(runtime.call("STATUS", 0, "none", "")).expect("the Node was accepted");
+    runtime.kill_agent();
+    std::fs::remove_dir_all(runtime.files.path().join("disk")).expect("removes");
+    runtime.agent = start_agent(&binary(), runtime.files.path(), "127.0.0.1:7602", &[]);
+    runtime.agent.line(|line| line.contains("mode antrea"));
+    for verb in ["STATUS", "ADD"] {
+        assert_refused(answer(runtime.call(verb, 0, "refused", "")), "mode antrea, where Antrea gives Pods");
+    }
+}

@@ -1,0 +1,152 @@
+//! The Egress gateway as an operator deploys it. A host behind the LAN's router sees the Pods of a Deployment.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::process::Command;
+use std::time::Duration;
+
+use holdfast_e2e::cluster::nodes::{Cluster, NODES};
+use holdfast_e2e::cluster::replicas::{Replicas, manifests};
+use holdfast_e2e::cluster::workloads::pod;
+use holdfast_test_support::{eventually_within, run};
+use serde_json::{Value, json};
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::timeout;
+
+const EGRESS: Ipv4Addr = Ipv4Addr::new(10, 88, 200, 1);
+/// `tests/e2e/cluster/lan` gives the router this address, which is not on the LAN.
+const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
+const PORT: u16 = 7000;
+const PATIENCE: Duration = Duration::from_mins(2);
+const PAUSE: Duration = Duration::from_millis(500);
+
+pub async fn an_egress_address_outlasts_a_drain_and_a_power_cut(replicas: &mut Replicas) {
+    turn_the_gateway_on(replicas);
+    let mut outside = Outside::listen().await;
+    replicas.cluster.apply(&pool_and_egress());
+    let first = carrier(&replicas.cluster, None).await;
+    replicas.cluster.apply(&[senders()]);
+    outside.hears_from(NODES).await;
+
+    replicas.holdfast(&format!("drain node{first}")).expect(0);
+    let second = carrier(&replicas.cluster, Some(first)).await;
+    outside.hears_from(NODES).await;
+
+    replicas.holdfast(&format!("undrain node{first}")).expect(0);
+    replicas.cluster.cut_power(second);
+    carrier(&replicas.cluster, Some(second)).await;
+    outside.hears_from(NODES.into_iter().filter(|node| *node != second)).await;
+
+    replicas.cluster.kube("delete deployment/sender");
+    replicas.cluster.power_on(second);
+    replicas.all_ready();
+}
+
+fn turn_the_gateway_on(replicas: &Replicas) {
+    let directory = manifests();
+    // Three Nodes share this machine, so an agent may not run for seconds.
+    let lease = json!({"name": "HOLDFAST_EGRESS_LEASE", "value": "8s"});
+    let patch = json!([{"op": "add", "path": "/spec/template/spec/containers/0/env/-", "value": lease}]);
+    let kustomization = json!({
+        "resources": ["deploy/agent"],
+        "components": ["deploy/options/egress-gateway"],
+        "patches": [{"target": {"kind": "StatefulSet"}, "patch": patch.to_string()}],
+    });
+    std::fs::write(directory.path().join("kustomization.yaml"), kustomization.to_string()).expect("writes");
+    replicas.cluster.shell(directory.path(), "kubectl apply --server-side -k .").expect(0);
+    // This is faster than one agent after the other.
+    replicas.kubectl(&["delete", "pods", "--selector=app.kubernetes.io/name=holdfast-agent"]).expect(0);
+    replicas.all_ready();
+}
+
+fn pool_and_egress() -> [Value; 2] {
+    let pool = json!({"ipRanges": [{"start": EGRESS, "end": EGRESS}], "nodeSelector": {}});
+    let egress = json!({"appliedTo": {"podSelector": {"matchLabels": {"app": "sender"}}}, "externalIPPool": "out"});
+    [("ExternalIPPool", pool), ("Egress", egress)].map(|(kind, spec)| {
+        json!({"apiVersion": "crd.antrea.io/v1beta1", "kind": kind, "metadata": {"name": "out"}, "spec": spec})
+    })
+}
+
+/// A Deployment with a Pod on each Node. Each Pod sends a datagram at once, opens a connection, which takes an answer,
+/// and from then on sends the name of its Node five times a second.
+fn senders() -> Value {
+    let to = format!("{OUTSIDE}/{PORT}");
+    // The image has no `sleep`, so the script waits for data that never comes.
+    let script = format!(
+        "echo > /dev/udp/{to}; exec 3<> /dev/tcp/{to} || exit
+         while true; do echo -n $NODE > /dev/udp/{to}; read -t 0.2 < /dev/udp/{to}; done"
+    );
+    let mut pod = pod("sender", "lan", "");
+    let selector = json!({"matchLabels": pod["metadata"]["labels"]});
+    let apart = json!([{"topologyKey": "kubernetes.io/hostname", "labelSelector": selector}]);
+    pod["spec"]["affinity"] = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": apart}});
+    pod["spec"]["containers"] = json!([{
+        "name": "sender",
+        "image": "localhost/bash:1",
+        "args": ["-c", script],
+        "env": [{"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
+    }]);
+    let template = json!({"metadata": pod["metadata"], "spec": pod["spec"]});
+    let spec = json!({"replicas": NODES.len(), "selector": selector, "template": template});
+    json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "sender"}, "spec": spec})
+}
+
+/// Waits until the status names another Node than `former`, and the router finds the address on that Node.
+async fn carrier(cluster: &Cluster, former: Option<usize>) -> usize {
+    let router = std::net::UdpSocket::bind("0.0.0.0:0").expect("a socket");
+    eventually_within(PATIENCE, PAUSE, "the router finds the address where the status says", async || {
+        let named = cluster.kube("get egress/out --output=jsonpath={.status.egressNode}");
+        let node = NODES.into_iter().find(|node| named == format!("node{node}") && Some(*node) != former)?;
+        // The router asks for a neighbour only when it has a packet for it.
+        router.send_to(&[], (EGRESS, 9)).ok()?;
+        let known = run(Command::new("ip").args(["neighbour", "show", &EGRESS.to_string()])).out;
+        known.contains(&format!("02:88:00:00:00:0{node}")).then_some(node)
+    })
+    .await
+}
+
+/// The source and the text of every datagram and connection. A Pod would reach this host with its own address, too.
+struct Outside(UnboundedReceiver<(IpAddr, String)>);
+
+impl Outside {
+    async fn listen() -> Outside {
+        let datagrams = UdpSocket::bind((OUTSIDE, PORT)).await.expect("the port is free");
+        let connections = TcpListener::bind((OUTSIDE, PORT)).await.expect("the port is free");
+        let (record, recorded) = unbounded_channel();
+        tokio::spawn(async move {
+            let mut text = [0; 16];
+            loop {
+                let (length, source) = tokio::select! {
+                    datagram = datagrams.recv_from(&mut text) => datagram.expect("a datagram"),
+                    connection = connections.accept() => (0, connection.expect("a connection").1),
+                };
+                if record.send((source.ip(), String::from_utf8_lossy(&text[..length]).into_owned())).is_err() {
+                    return;
+                }
+            }
+        });
+        Outside(recorded)
+    }
+
+    /// Waits for a new datagram of the Pod on each of these Nodes. Everything until then must have the Egress address.
+    async fn hears_from(&mut self, nodes: impl IntoIterator<Item = usize>) {
+        for _ in 0..self.0.len() {
+            self.next_text().await;
+        }
+        let mut silent: BTreeSet<String> = nodes.into_iter().map(|node| format!("node{node}")).collect();
+        let hear_all = async {
+            while !silent.is_empty() {
+                silent.remove(&self.next_text().await);
+            }
+        };
+        let heard = timeout(PATIENCE, hear_all).await;
+        assert!(heard.is_ok(), "nothing arrives from the Pods on {silent:?}");
+    }
+
+    async fn next_text(&mut self) -> String {
+        let (source, text) = self.0.recv().await.expect("it listens");
+        assert_eq!(source, EGRESS, "the source of {text:?}");
+        text
+    }
+}

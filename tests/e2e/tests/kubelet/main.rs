@@ -1,0 +1,20 @@
+//! Holdfast on real Nodes, each with a kubelet, containerd and a disk of its own.
+
+mod cni;
+mod deployment;
+mod egress;
+mod load;
+mod pods;
+mod wait;
+
+use std::process::ExitCode;
+
+use holdfast_e2e::lan::{self, Suite};
+
+fn main() -> ExitCode {
+    lan::main(vec![
+        Suite::new("pods", pods::CASES),
+        Suite::new("deployment", deployment::CASES),
+        Suite::new("cni", cni::CASES),
+    ])
+}

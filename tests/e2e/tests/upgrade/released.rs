@@ -1,0 +1,65 @@
+//! The binary of the last release and this build, in one Raft cluster.
+
+use std::path::{Path, PathBuf};
+
+use holdfast_e2e::tools::released;
+use holdfast_test_support::{command_of, eventually, examples, run};
+
+use crate::next::{Mixed, present_build};
+
+/// The CLI of each build reads and writes, whichever build answers.
+fn both_clients_work(mixed: &Mixed) {
+    for binary in [released(), present_build()] {
+        let holdfast = |args: &[&str]| {
+            run(command_of(&binary).args(args).env("HOLDFAST_ENDPOINTS", mixed.group.endpoints().join(","))).expect(0)
+        };
+        holdfast(&["apply", "-f", examples().to_str().expect("text")]);
+        holdfast(&["rebalance"]);
+        holdfast(&["reservation", "list"]).line("shop/kafka");
+    }
+}
+
+/// Replaces one replica after the other. In each mix, each build leads once, and sends the other a snapshot.
+async fn roll(from: PathBuf, to: &Path) {
+    let mut mixed = Mixed::of_build(3, &from).await;
+    mixed.give(1).await;
+    for replaced in 0..2 {
+        mixed.restart(replaced, to.to_owned()).await;
+        for (leader, follower) in [(replaced, 2), (2, replaced)] {
+            mixed.let_lead(leader).await;
+            both_clients_work(&mixed);
+            catch_up_by_snapshot(&mut mixed, leader, follower).await;
+            mixed.assert_equal(1).await;
+        }
+    }
+    mixed.restart(2, to.to_owned()).await;
+    mixed.give(1).await;
+    mixed.assert_equal(1).await;
+    for number in 0..3 {
+        let log = mixed.group.log(number);
+        assert!(!log.contains("damaged") && !log.contains("set aside"), "{log}");
+    }
+}
+
+async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize) {
+    let installed = |mixed: &Mixed| mixed.group.log(follower).matches("the ledger was replaced by a snapshot").count();
+    let before = installed(mixed);
+    mixed.stop(follower).await;
+    // The leader keeps only five entries behind a snapshot, which it takes every thirty.
+    for _ in 0..7 {
+        mixed.give(1).await;
+    }
+    mixed.let_lead(leader).await;
+    mixed.group.start(follower);
+    eventually("it installs a snapshot", async || (installed(mixed) > before).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_release_is_upgraded() {
+    roll(released(), &present_build()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_this_build_is_rolled_back() {
+    roll(present_build(), &released()).await;
+}

@@ -1,0 +1,118 @@
+//! Upgrades one replica after the other while the group works.
+
+use holdfast_api::v1::MemberAddRequest;
+use holdfast_statemachine::Rejection;
+use holdfast_test_support::eventually;
+
+use crate::next::{Mixed, next_build, present_build};
+
+/// Both builds decide alike, whichever of them leads. The last upgrade raises the rules.
+async fn upgrade(leader_first: bool) {
+    let next = next_build();
+    let mut mixed = Mixed::formed().await;
+    mixed.give(1).await;
+    mixed.assert_equal(1).await;
+    let leader = mixed.group.leader().await;
+    let mut order: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
+    order.insert(if leader_first { 0 } else { 2 }, leader);
+    for upgraded in 1..3 {
+        let (done, ahead) = order.split_at(upgraded);
+        mixed.restart(done[upgraded - 1], next.clone()).await;
+        // A new build leads old ones, then an old build leads new ones.
+        for lead in [done[0], ahead[0]] {
+            mixed.let_lead(lead).await;
+            mixed.give(1).await;
+            mixed.assert_equal(1).await;
+            let by: Vec<_> = ahead.iter().map(|number| mixed.member(*number, Some(1))).collect();
+            mixed.held_back_by(&by).await;
+            if lead == done[0] {
+                let refused = Rejection::NotYet { what: "Remark".into(), needs: 2, in_force: 1 };
+                assert_eq!(mixed.remark().await, Err(refused));
+                mixed.assert_equal(1).await;
+            }
+        }
+    }
+    // The last replica is down while it is upgraded. Its new build counts once it has said what it knows, not before.
+    let last = order[2];
+    mixed.stop(last).await;
+    mixed.give(1).await;
+    mixed.held_back_by(&[mixed.member(last, None)]).await;
+    mixed.assert_equal(1).await;
+    mixed.group.replicas[last].program.clone_from(&next);
+    mixed.group.start(last);
+    mixed.raised(2).await;
+    mixed.held_back_by(&[]).await;
+    mixed.give(2).await;
+    mixed.remark().await.expect("it is there");
+    mixed.assert_equal(2).await;
+    // The next build reads what rules 1 wrote, whichever build led.
+    for number in 0..3 {
+        mixed.restart(number, next.clone()).await;
+    }
+    mixed.give(2).await;
+    mixed.assert_equal(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_first() {
+    upgrade(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_first() {
+    upgrade(true).await;
+}
+
+/// A learner applies the log, too, so newer rules wait for its build.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_holds_the_rules_back() {
+    let next = next_build();
+    let mut mixed = Mixed::founded(4).await;
+    mixed.group.start(3);
+    let (name, address) = (mixed.group.replicas[3].name.clone(), mixed.group.replicas[3].address.clone());
+    eventually("the learner is added", async || {
+        let add = MemberAddRequest { name: name.clone(), address: address.clone() };
+        mixed.group.client().member_add(add).await.ok()
+    })
+    .await;
+    for number in 0..3 {
+        mixed.restart(number, next.clone()).await;
+    }
+    mixed.held_back_by(&[mixed.member(3, Some(1))]).await;
+    mixed.give(1).await;
+    mixed.assert_equal(1).await;
+    mixed.restart(3, next).await;
+    mixed.raised(2).await;
+    mixed.give(2).await;
+    mixed.assert_equal(2).await;
+}
+
+/// While an operator holds the rules, a group of the next build stays at the former ones. Its replicas may then go back
+/// to the former build.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_holds_the_rules() {
+    let next = next_build();
+    let mut mixed = Mixed::formed().await;
+    mixed.hold(1).await;
+    for number in 0..3 {
+        mixed.restart(number, next.clone()).await;
+    }
+    mixed.give(1).await;
+    // Each leader hears that all members know newer rules, and does not raise them.
+    for number in 0..3 {
+        mixed.let_lead(number).await;
+        mixed.held_back_by(&["an operator holds them at 1".to_owned()]).await;
+        mixed.give(1).await;
+    }
+    mixed.assert_equal(1).await;
+    mixed.restart(0, present_build()).await;
+    mixed.give(1).await;
+    mixed.assert_equal(1).await;
+    mixed.restart(0, next).await;
+    mixed.hold(0).await;
+    mixed.raised(2).await;
+    mixed.give(2).await;
+    mixed.remark().await.expect("it is there");
+    mixed.assert_equal(2).await;
+    mixed.held_back_by(&[]).await;
+}

@@ -1,0 +1,198 @@
+//! `cargo xtask`: every development task beyond `cargo run` and `cargo test --workspace`.
+
+mod build;
+mod ci;
+mod lint;
+mod prerequisites;
+mod tiers;
+mod tools;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Args, CommandFactory, Parser, Subcommand};
+use xshell::{Shell, cmd};
+
+use tools::Tool;
+
+/// How many seeds the simulation tier runs. The first tier runs three.
+const SEEDS: u32 = 100;
+/// How many cases the simulation tier tries for each property of the ledger.
+const CASES: u32 = 256;
+
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask", about = "Holdfast's development tasks. CONTRIBUTING.md describes the test tiers.")]
+struct Xtask {
+    #[command(subcommand)]
+    task: Option<Task>,
+}
+
+#[derive(Subcommand)]
+enum Task {
+    /// Test tier: kill -9, partitions, full and failing disks, wrong clocks
+    Faults(TestArgs),
+    /// Test tier: three replicas on a real Kubernetes API server
+    Apiserver(TestArgs),
+    /// Test tier: the Egress gateway on a LAN of network namespaces
+    Egress(TestArgs),
+    /// Test tier: real kubelets, containerd and CNI plugins
+    Kubelet(TestArgs),
+    /// Test tier: this build beside the last release, and beside a future one
+    Upgrade(TestArgs),
+    /// Test tier: the Raft simulation's scenarios and many seeds, and more cases against the ledger's model
+    Simulation {
+        /// How many seeds to run, from `HOLDFAST_SEED` on
+        #[arg(long, default_value_t = SEEDS)]
+        seeds: u32,
+        #[command(flatten)]
+        test: TestArgs,
+    },
+    /// Run the random tests for hours: more seeds, more faults, longer outages
+    Soak {
+        /// Only this tier [default: all]
+        #[arg(value_parser = tiers::ALL.map(|tier| tier.name))]
+        tier: Option<String>,
+        #[command(flatten)]
+        test: TestArgs,
+    },
+    /// Run the lints and all test tiers, several at a time
+    Ci,
+    /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck and actionlint
+    Lint,
+    /// Install the pinned tools into the cache. Each task does so for those that it needs
+    Tools {
+        /// Only these [default: all]
+        tools: Vec<Tool>,
+    },
+    /// Install the system packages that the tiers need, with apt-get
+    Packages,
+    /// Write the generated files: CRDs, metrics reference, alerts, dashboards, golden rule sets
+    Generate,
+    /// Record this build's data and interface, for the compatibility tests of later builds
+    Record {
+        /// A new directory, such as tests/compat/releases/COMMIT
+        directory: PathBuf,
+    },
+    /// Build the container image from a release build
+    Image {
+        /// The archive to write
+        #[arg(default_value = "target/holdfast.tar")]
+        archive: PathBuf,
+        /// The image's NAME:TAG [default: the one in deploy/]
+        name: Option<String>,
+    },
+    /// Run a benchmark on a release build
+    Bench {
+        /// Its name in benches/Cargo.toml
+        name: String,
+        /// Measure this holdfast binary instead
+        #[arg(long, value_name = "FILE")]
+        binary: Option<PathBuf>,
+        /// The benchmark's own arguments
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
+    /// Start three Nodes with Holdfast, to try things in
+    Cluster,
+}
+
+#[derive(Args)]
+struct TestArgs {
+    /// Arguments of the test binary, such as a part of a test's name, `--list` or `--nocapture`
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
+}
+
+fn main() -> ExitCode {
+    let Err(error) = run() else { return ExitCode::SUCCESS };
+    eprintln!("error: {error:#}");
+    ExitCode::FAILURE
+}
+
+fn run() -> Result<()> {
+    let Some(task) = Xtask::parse().task else { return Ok(Xtask::command().print_help()?) };
+    let sh = &Shell::new()?;
+    sh.change_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace"));
+    // `cargo run` has set these for xtask. Some build scripts watch them, and would run again.
+    let cargo_variables = std::env::vars().map(|(name, _)| name).filter(|name| build::is_of_cargo_run(name));
+    let cargo_variables: Vec<String> = cargo_variables.collect();
+    if !cargo_variables.is_empty() {
+        return build::exec_without(&cargo_variables);
+    }
+    sh.set_var("HOLDFAST_TOOLS", tools::directory()?);
+    let built = || build::directory(sh, "debug").join("holdfast").into();
+    sh.set_var("HOLDFAST_TEST_BINARY", std::path::absolute(sh.var_os("HOLDFAST_TEST_BINARY").unwrap_or_else(built))?);
+    sh.set_var("HOLDFAST_SCHEDULES", SEEDS.to_string());
+    sh.set_var("PROPTEST_CASES", sh.var_os("PROPTEST_CASES").unwrap_or_else(|| CASES.to_string().into()));
+    match task {
+        Task::Faults(it) => tiers::FAULTS.run(sh, &it.args),
+        Task::Apiserver(it) => tiers::APISERVER.run(sh, &it.args),
+        Task::Egress(it) => tiers::EGRESS.run(sh, &it.args),
+        Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
+        Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
+        Task::Simulation { seeds, test } => {
+            sh.set_var("HOLDFAST_SCHEDULES", seeds.to_string());
+            tiers::SIMULATION.run(sh, &test.args)
+        }
+        Task::Soak { tier, test } => soak(sh, tier.as_deref(), &test.args),
+        Task::Ci => ci::run(sh),
+        Task::Lint => lint::run(sh),
+        Task::Tools { tools } => tools::install(sh, if tools.is_empty() { Tool::all() } else { &tools }),
+        Task::Packages => prerequisites::install_packages(sh),
+        Task::Generate => generate(sh),
+        Task::Record { directory } => record(sh, &directory),
+        Task::Image { archive, name } => {
+            prerequisites::check(&[prerequisites::BUILDAH])?;
+            Ok(cmd!(sh, "deploy/image").arg(build::release(sh)?).arg(std::path::absolute(archive)?).args(name).run()?)
+        }
+        Task::Bench { name, binary, args } => bench(sh, &name, binary, &args),
+        Task::Cluster => {
+            tiers::KUBELET.prepare(sh)?;
+            Ok(sh.cmd(build::directory(sh, "debug").join("playground")).run()?)
+        }
+    }
+}
+
+fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {
+    sh.set_var("HOLDFAST_SOAK", "1");
+    sh.set_var("HOLDFAST_SCHEDULES", "1000");
+    sh.set_var("PROPTEST_CASES", "2000");
+    tiers::ALL.iter().filter(|tier| only.is_none_or(|name| name == tier.name)).try_for_each(|tier| tier.run(sh, args))
+}
+
+fn generate(sh: &Shell) -> Result<()> {
+    for (group, file) in [("crd.antrea.io", "crd.antrea.io.yaml"), ("holdfast.dev", "holdfast.dev/reservations.yaml")] {
+        let crds = cmd!(sh, "cargo run --locked -- crds {group}").read()?;
+        sh.write_file(Path::new("deploy/crds").join(file), crds + "\n")?;
+    }
+    // With this variable, the tests that compare a generated file write it first. Golden bytes are only ever added.
+    Ok(cmd!(sh, "cargo test --workspace --locked --lib --test golden -- generated golden")
+        .env("HOLDFAST_BLESS", "1")
+        .run()?)
+}
+
+fn record(sh: &Shell, directory: &Path) -> Result<()> {
+    let directory = std::path::absolute(directory)?;
+    anyhow::ensure!(!directory.exists(), "{} exists, and what a release wrote must never change", directory.display());
+    prerequisites::check(tiers::UPGRADE.prerequisites)?;
+    tools::install(sh, tiers::KUBELET.tools)?;
+    build::binaries(sh)?;
+    sh.cmd(build::directory(sh, "debug").join("record")).arg(&directory).run()?;
+    let test = cmd!(sh, "cargo test --workspace --locked --test compat -- surface::");
+    Ok(test.env("HOLDFAST_RECORD", directory).run()?)
+}
+
+fn bench(sh: &Shell, name: &str, binary: Option<PathBuf>, args: &[String]) -> Result<()> {
+    if ["cluster", "bridge", "status_bytes", "pods"].contains(&name) {
+        tools::install(sh, &[Tool::Kubernetes, Tool::Etcd])?;
+        let binary = binary.map_or_else(|| build::release(sh), |it| Ok(std::path::absolute(it)?))?;
+        if name == "pods" {
+            prerequisites::check(tiers::KUBELET.prerequisites)?;
+            tools::install(sh, &[tiers::KUBELET.tools, &[Tool::Whereabouts]].concat())?;
+            build::image(sh, &binary)?;
+        }
+        sh.set_var("HOLDFAST_TEST_BINARY", binary);
+    }
+    Ok(cmd!(sh, "cargo bench --workspace --locked --bench {name} -- {args...}").run()?)
+}

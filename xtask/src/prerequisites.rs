@@ -1,0 +1,82 @@
+//! What the tiers need of the machine. A tier fails before it builds anything if one of them is missing.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Result, bail};
+use xshell::{Shell, cmd};
+
+/// Something that only the machine's owner can provide.
+#[derive(Clone, Copy)]
+pub enum Prerequisite {
+    /// The right to mount file systems and to create namespaces.
+    Root,
+    /// A program in `PATH`, and the Debian package that has it.
+    Program(&'static str, &'static str),
+    /// The library that gives a process another wall clock.
+    Faketime,
+}
+
+use Prerequisite::{Faketime, Program, Root};
+
+pub const BUILDAH: Prerequisite = Program("buildah", "buildah");
+pub const IP: Prerequisite = Program("ip", "iproute2");
+pub const MKFS: Prerequisite = Program("mkfs.ext4", "e2fsprogs");
+pub const NFT: Prerequisite = Program("nft", "nftables");
+pub const PKILL: Prerequisite = Program("pkill", "procps");
+pub const RUNC: Prerequisite = Program("runc", "runc");
+const PACKAGED: [Prerequisite; 7] = [BUILDAH, IP, MKFS, NFT, PKILL, RUNC, Faketime];
+
+impl Prerequisite {
+    fn is_met(self) -> bool {
+        match self {
+            Root => {
+                let mut unshare = Command::new("unshare");
+                unshare.args(["--net", "--pid", "--mount", "--fork", "true"]).stderr(Stdio::null());
+                unshare.status().is_ok_and(|status| status.success())
+            }
+            Program(name, _) => which(name).is_some(),
+            Faketime => {
+                let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+                let places = [multiarch.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
+                places.iter().any(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1").exists())
+            }
+        }
+    }
+
+    fn package(self) -> Option<&'static str> {
+        match self {
+            Root => None,
+            Program(_, package) => Some(package),
+            Faketime => Some("libfaketime"),
+        }
+    }
+}
+
+/// The path of a program in `PATH`.
+pub fn which(program: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|directory| directory.join(program)).find(|it| it.is_file())
+}
+
+/// Fails with a remedy for each prerequisite that is missing.
+pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
+    let remedy = |missing: &Prerequisite| match missing.package() {
+        Some(package) => format!("\n  {package}: install this package (`cargo xtask packages` does so with apt-get)"),
+        None => "\n  root: this task mounts file systems or creates namespaces, so run it as root".to_owned(),
+    };
+    let remedies: String = prerequisites.iter().filter(|it| !it.is_met()).map(remedy).collect();
+    if !remedies.is_empty() {
+        bail!("prerequisites are missing:{remedies}");
+    }
+    Ok(())
+}
+
+/// Installs the missing packages of all tiers.
+pub fn install_packages(sh: &Shell) -> Result<()> {
+    let missing: Vec<&str> = PACKAGED.iter().filter(|it| !it.is_met()).filter_map(|it| it.package()).collect();
+    if !missing.is_empty() {
+        cmd!(sh, "apt-get update --quiet").run()?;
+        cmd!(sh, "apt-get install --yes --quiet --no-install-recommends {missing...}").run()?;
+    }
+    Ok(())
+}

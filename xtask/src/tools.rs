@@ -1,0 +1,186 @@
+//! The pinned tools. They are installed once into a cache that all checkouts share.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use xshell::{Shell, cmd};
+
+use crate::prerequisites::which;
+
+/// The commit of the last release.
+const RELEASE: &str = "9f02e8c";
+const WHEREABOUTS: &str = "github.com/k8snetworkplumbingwg/whereabouts@v0.9.2";
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Tool {
+    /// The control plane, kubelet, kube-proxy, kubectl, Helm and the DNS server, from conda-forge
+    Kubernetes,
+    /// The etcd of xtask/go/go.mod. conda-forge's is older than Kubernetes requires
+    Etcd,
+    /// containerd and the CNI reference plugins of xtask/go/go.mod
+    Containerd,
+    /// The S3 server of the backup tests, from conda-forge
+    Rclone,
+    /// The one in PATH, or else the one of the distribution's package
+    Promtool,
+    /// cargo-deny, shellcheck and actionlint, from conda-forge
+    Linters,
+    /// The IPAM that a benchmark compares with, built with Go
+    Whereabouts,
+    /// The last release of Holdfast, built from this repository's history
+    Released,
+}
+
+impl Tool {
+    pub fn all() -> &'static [Tool] {
+        Tool::value_variants()
+    }
+
+    /// What decides its version. It is installed again when this changes.
+    fn pin(self) -> &'static str {
+        match self {
+            Tool::Kubernetes => {
+                "kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=3.19.0 coredns=1.8.4"
+            }
+            Tool::Etcd | Tool::Containerd => include_str!("../go/go.mod"),
+            Tool::Rclone => "rclone=1.73",
+            Tool::Promtool => "",
+            Tool::Linters => "cargo-deny=0.19.0 shellcheck=0.11.0 actionlint=1.7.12",
+            Tool::Whereabouts => WHEREABOUTS,
+            Tool::Released => RELEASE,
+        }
+    }
+
+    /// Puts its files into `out`. `work` is an empty directory.
+    fn install(self, sh: &Shell, work: &Path, out: &Path) -> Result<()> {
+        match self {
+            Tool::Kubernetes => {
+                let servers = "kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet coredns";
+                conda(sh, self.pin(), &format!("{servers} kubectl helm"), work, out)
+            }
+            Tool::Rclone => conda(sh, self.pin(), "rclone", work, out),
+            Tool::Linters => conda(sh, self.pin(), "cargo-deny shellcheck actionlint", work, out),
+            Tool::Etcd => go_build(sh, Path::new("xtask/go"), &["go.etcd.io/etcd/server/v3"], &out.join("etcd")),
+            Tool::Containerd => {
+                let containerd = ["containerd", "containerd-shim-runc-v2", "ctr"];
+                let containerd = containerd.map(|it| format!("github.com/containerd/containerd/v2/cmd/{it}"));
+                let plugins = ["ipam/host-local", "main/bridge", "main/macvlan", "main/ptp"];
+                let plugins = plugins.map(|it| format!("github.com/containernetworking/plugins/plugins/{it}"));
+                let packages: Vec<&str> = containerd.iter().chain(&plugins).map(String::as_str).collect();
+                go_build(sh, Path::new("xtask/go"), &packages, out)
+            }
+            Tool::Promtool => promtool(sh, work, out),
+            Tool::Whereabouts => whereabouts(sh, &out.join("whereabouts")),
+            Tool::Released => released(sh, work, &out.join("released")),
+        }
+    }
+}
+
+/// The directory with all programs: `HOLDFAST_TOOLS`, or else one in the user's cache.
+pub fn directory() -> Result<PathBuf> {
+    let variable = |name: &str| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let cache = variable("XDG_CACHE_HOME").or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    let directory = variable("HOLDFAST_TOOLS").or_else(|| Some(cache?.join("holdfast/tools")));
+    Ok(std::path::absolute(directory.context("there is no home directory: set HOLDFAST_TOOLS")?)?)
+}
+
+/// Installs those of the tools that the cache does not have in their pinned version.
+pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
+    let out = directory()?;
+    let stamps = sh.create_dir(out.join(".installed"))?;
+    let lock = File::create(stamps.join("lock"))?;
+    lock.lock()?;
+    for tool in tools {
+        let mut hasher = DefaultHasher::new();
+        tool.pin().hash(&mut hasher);
+        let (stamp, version) = (stamps.join(format!("{tool:?}")), hasher.finish().to_string());
+        if fs::read_to_string(&stamp).is_ok_and(|installed| installed == version) {
+            continue;
+        }
+        eprintln!("installing {tool:?} into {}", out.display());
+        // An interrupted installation leaves no stamp, and is repeated.
+        let work = out.join(".work");
+        sh.remove_path(&stamp)?;
+        sh.remove_path(&work)?;
+        tool.install(sh, &sh.create_dir(&work)?, &out).with_context(|| format!("cannot install {tool:?}"))?;
+        sh.remove_path(&work)?;
+        sh.write_file(stamp, version)?;
+    }
+    Ok(())
+}
+
+/// The programs need no library of their conda environment, so they can leave it.
+fn conda(sh: &Shell, packages: &str, programs: &str, work: &Path, out: &Path) -> Result<()> {
+    ensure!(which("micromamba").is_some(), "micromamba is missing: install it (https://mamba.readthedocs.io)");
+    let (prefix, packages) = (work.join("conda"), packages.split(' '));
+    cmd!(
+        sh,
+        "micromamba create --yes --quiet --prefix {prefix} --override-channels --channel conda-forge {packages...}"
+    )
+    .run()?;
+    Ok(programs.split(' ').try_for_each(|it| fs::rename(prefix.join("bin").join(it), out.join(it)))?)
+}
+
+fn require_go() -> Result<()> {
+    ensure!(which("go").is_some(), "go is missing: install Go 1.26 (https://go.dev/dl)");
+    Ok(())
+}
+
+fn go_build(sh: &Shell, module: &Path, packages: &[&str], out: &Path) -> Result<()> {
+    require_go()?;
+    let _module = sh.push_dir(module);
+    // Debug information and the compiler's frequent garbage collection would only cost time.
+    let environment =
+        [("CGO_ENABLED", "0"), ("GOFLAGS", "-buildvcs=false -trimpath -gcflags=all=-dwarf=false"), ("GOGC", "400")];
+    let build = cmd!(sh, "go build -ldflags '-s -w' -tags no_btrfs,no_devmapper,no_zfs -o {out} {packages...}");
+    Ok(build.envs(environment).run()?)
+}
+
+/// conda-forge's Prometheus has no promtool. The package is not installed, because that would start a server.
+fn promtool(sh: &Shell, work: &Path, out: &Path) -> Result<()> {
+    if let Some(installed) = which("promtool") {
+        return Ok(sh.copy_file(installed, out)?);
+    }
+    ensure!(which("apt-get").is_some(), "promtool is missing: install Prometheus (https://prometheus.io/download)");
+    let _work = sh.push_dir(work);
+    // Newer distributions have a package for promtool alone.
+    let download = || ["promtool", "prometheus"].iter().any(|it| cmd!(sh, "apt-get download {it}").run().is_ok());
+    let is_there = download() || (cmd!(sh, "apt-get update --quiet").run().is_ok() && download());
+    ensure!(is_there, "apt-get has no promtool: install Prometheus (https://prometheus.io/download)");
+    let package = sh.read_dir(".")?;
+    cmd!(sh, "dpkg-deb --extract {package...} .").run()?;
+    Ok(sh.copy_file("usr/bin/promtool", out)?)
+}
+
+/// Makes a directory with the plugin and its CRDs. `go install` refuses this module, which replaces a dependency.
+fn whereabouts(sh: &Shell, out: &Path) -> Result<()> {
+    require_go()?;
+    cmd!(sh, "go mod download {WHEREABOUTS}").run()?;
+    let module = Path::new(&cmd!(sh, "go env GOMODCACHE").read()?).join(WHEREABOUTS);
+    sh.remove_path(out)?;
+    let crds = sh.create_dir(out.join("crds"))?;
+    for file in sh.read_dir(module.join("doc/crds"))? {
+        if file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("whereabouts.")) {
+            sh.copy_file(file, &crds)?;
+        }
+    }
+    go_build(sh, &module, &["./cmd"], &out.join("whereabouts"))
+}
+
+/// Makes a directory with `holdfast` and its CNI plugin.
+fn released(sh: &Shell, work: &Path, out: &Path) -> Result<()> {
+    let archive = work.join("source.tar");
+    let exported = cmd!(sh, "git archive --output {archive} {RELEASE}").run();
+    exported.context("this needs the repository's history: `git fetch --unshallow` completes a shallow clone")?;
+    let _work = sh.push_dir(work);
+    cmd!(sh, "tar --extract --file {archive}").run()?;
+    let build = cmd!(sh, "cargo build --locked --target-dir target --package holdfast --package holdfast-cni");
+    build.envs([("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")]).run()?;
+    let out = sh.create_dir(out)?;
+    Ok(["holdfast", "holdfast-ipam"]
+        .iter()
+        .try_for_each(|it| fs::rename(work.join("target/debug").join(it), out.join(it)))?)
+}
