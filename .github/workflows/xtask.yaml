@@ -1,0 +1,33 @@
+name: xtask
+
+on:
+  workflow_call:
+    inputs:
+      task:
+        description: The arguments of cargo xtask
+        type: string
+        required: true
+
+jobs:
+  xtask:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade tier builds the last release.
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: xtask/go/go.mod
+          cache-dependency-path: xtask/go/go.sum
+      - uses: mamba-org/setup-micromamba@v2
+      - name: cargo xtask ${{ inputs.task }}
+        env:
+          TASK: ${{ inputs.task }}
+        run: |
+          # The system tiers need root, which uses the runner's toolchains and may read its checkout.
+          as_root() { sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" "$@"; }
+          git config --global --add safe.directory "$PWD"
+          read -ra task <<< "$TASK"
+          as_root cargo xtask packages
+          as_root cargo xtask "${task[@]}"
