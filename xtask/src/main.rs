@@ -56,7 +56,7 @@ enum Task {
         #[command(flatten)]
         test: TestArgs,
     },
-    /// Run the lints and all test tiers, several at a time
+    /// Run the lints and all test tiers, without the upgrade tests that build the last release
     Ci,
     /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck and actionlint
     Lint,
