@@ -54,14 +54,17 @@ fn main() -> ExitCode {
 
 async fn fill(runtime: &mut Runtime, stored: &Path) {
     // The answers must stay the same, however many years later they are compared.
-    holdfast("settings set --history-age 36500d --lost-pod-age 36500d").expect(0);
+    holdfast("settings set --history-age 36500d").expect(0);
     for pod in 0..4 {
         runtime.add(pod, &format!("sandbox{pod}")).expect("the pool has room");
     }
     runtime.del(3, "sandbox3");
-    runtime.restart_replica(&binary(), &["--kubernetes=standalone", "--egress-gateway=on"]);
+    runtime.restart_replica(&binary(), &["--kubernetes=standalone", "--egress-gateway=on", "--egress-lease=8s"]);
     runtime.restart_agent(&binary(), &["--egress-gateway"]).await;
-    let has_session = async || holdfast("node list").out.contains("active").then_some(());
+    let has_session = async || {
+        let state = holdfast("node list -o json").json()["items"][0]["session"]["state"].take();
+        (state == "active" || state == "withdrawn").then_some(())
+    };
     eventually("the agent has a gateway session", has_session).await;
 
     // Without the Kubernetes bridge, nothing changes by itself from here on.
@@ -72,6 +75,7 @@ async fn fill(runtime: &mut Runtime, stored: &Path) {
         holdfast(words).expect(0);
     }
     let archive = stored.join("archive");
+    std::fs::create_dir(&archive).expect("a directory");
     runtime.restart_replica(&binary(), &["--archive", archive.to_str().expect("text"), "--archive-log"]);
     let is_archived = |suffix: &str, index: u64| {
         let files = run(Command::new("find").arg(&archive).args(["-type", "f"])).out;
