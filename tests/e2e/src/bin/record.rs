@@ -41,7 +41,6 @@ fn main() -> ExitCode {
         run(command().args(["snapshot", "save", "--endpoints", GROUP]).arg(stored.join("backup.snapshot"))).expect(0);
         runtime.replica.kill();
         runtime.replica.end();
-        runtime.kill_agent();
         for (from, to) in [(directory.join("standalone"), "data"), (runtime.files.path().join("disk"), "agent")] {
             run(Command::new("cp").arg("-a").arg(from).arg(stored.join(to))).expect(0);
         }
@@ -68,7 +67,7 @@ async fn fill(runtime: &mut Runtime, stored: &Path) {
     eventually("the agent has a gateway session", has_session).await;
 
     // Without the Kubernetes bridge, nothing changes by itself from here on.
-    runtime.restart_agent(&binary(), &[]).await;
+    runtime.kill_agent();
     runtime.restart_replica(&binary(), &[]);
     run(command().args(["apply", "--endpoints", GROUP, "-f"]).arg(examples())).expect(0);
     for words in ["grant vm-1 --pool lan", "release vm-1", "drain gateway-1", "undrain gateway-1", "snapshot take"] {
@@ -79,7 +78,7 @@ async fn fill(runtime: &mut Runtime, stored: &Path) {
     runtime.restart_replica(&binary(), &["--archive", archive.to_str().expect("text"), "--archive-log"]);
     let is_archived = |suffix: &str, index: u64| {
         let files = run(Command::new("find").arg(&archive).args(["-type", "f"])).out;
-        let last = |file: &str| file.strip_suffix(suffix)?.rsplit('-').next()?.parse::<u64>().ok();
+        let last = |file: &str| file.strip_suffix(suffix)?.rsplit(['-', '/']).next()?.parse::<u64>().ok();
         files.lines().filter_map(last).any(|last| last >= index).then_some(())
     };
     eventually("the archive has a snapshot", async || is_archived(".snapshot", 0)).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_e2e::case;
 use holdfast_e2e::cluster::runtime::{
@@ -109,7 +109,7 @@ async fn kills_at_random_points(runtime: &mut Runtime) {
     let began = Instant::now();
     runtime.add(0, "timed").expect("there is room");
     runtime.del(0, "timed");
-    let usual = began.elapsed() / 2;
+    let mut usual = began.elapsed() / 2;
     let (mut running, mut broken) = (BTreeMap::<usize, (String, String)>::new(), 0);
     let mut most = 0;
     for round in 0..200 {
@@ -126,7 +126,10 @@ async fn kills_at_random_points(runtime: &mut Runtime) {
         if of_agent {
             runtime.kill_agent();
         }
-        match answer(call) {
+        let answered = answer(call);
+        // The machine's load changes how long a call takes. This keeps about half of the kills within their call.
+        usual = usual.mul_f64(if answered.is_ok() { 0.9 } else { 1.1 }).min(Duration::from_secs(1));
+        match answered {
             Ok(address) if verb == "ADD" => {
                 assert!(running.values().all(|(_, other)| *other != address), "{address} twice: {running:?}");
                 running.insert(pod, (container, address));

@@ -1,0 +1,27 @@
+//! What was released keeps working. `releases/` has one directory for each release, which `cargo xtask record` wrote
+//! and which never changes.
+//!
+//! | file of a release | has | checked by |
+//! |---|---|---|
+//! | `stored.tar.gz` | a data directory, a backup, an archive and an agent's directory | `stored` |
+//! | `answers.json` | what the release's CLI printed about that state | `stored` |
+//! | `surface.txt` | every name that a program or a manifest may rely on | `surface` |
+//! | `paths.rs` | the public Rust paths | the compiler |
+
+mod stored;
+mod surface;
+
+#[allow(unused_imports, reason = "that they resolve is the test")]
+mod paths_of_9f02e8c {
+    include!("releases/9f02e8c/paths.rs");
+}
+
+use std::path::{Path, PathBuf};
+
+/// The directory of each release.
+fn releases() -> Vec<PathBuf> {
+    let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/releases").read_dir().expect("a directory");
+    let all: Vec<PathBuf> = all.map(|entry| entry.expect("an entry").path()).collect();
+    assert!(!all.is_empty(), "no release is recorded");
+    all
+}

@@ -1,0 +1,157 @@
+//! The released interface may only grow. Each name is one line of `surface.txt`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use holdfast_test_support::ROOT;
+use holdfast_test_support::metrics::list;
+use prost_reflect::DescriptorPool;
+use serde_json::{Value, json};
+
+type Lines = BTreeSet<String>;
+
+fn command_line(command: &clap::Command, path: &str, lines: &mut Lines) {
+    lines.insert(format!("subcommand {path}"));
+    for argument in command.get_arguments() {
+        let name = match (argument.get_long(), argument.get_index()) {
+            (Some(long), _) => format!("{path} --{long}"),
+            (None, index) => format!("{path} #{}", index.unwrap_or_default()),
+        };
+        lines.extend(argument.get_short().map(|short| format!("flag {name} -{short}")));
+        lines.extend(argument.get_all_aliases().into_iter().flatten().map(|alias| format!("flag {path} --{alias}")));
+        lines.extend(argument.get_possible_values().iter().map(|it| format!("value {name} {}", it.get_name())));
+        lines.extend(argument.get_env().map(|variable| format!("variable {path} {}", variable.display())));
+        // Clap does not know the variables that a subcommand reads by itself, but the help names them.
+        let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+        let words = help.split(|c: char| !c.is_ascii_uppercase() && c != '_');
+        lines.extend(words.filter(|word| word.starts_with("HOLDFAST_")).map(|word| format!("variable {path} {word}")));
+        lines.insert(format!("flag {name}"));
+    }
+    for below in command.get_subcommands().filter(|it| it.get_name() != "help") {
+        for name in below.get_all_aliases().chain([below.get_name()]) {
+            command_line(below, &format!("{path} {name}"), lines);
+        }
+    }
+}
+
+/// `-o json` prints the messages with their fields' JSON names, so these are part of each line.
+fn protobuf(lines: &mut Lines) {
+    let pool = DescriptorPool::decode(holdfast_api::FILE_DESCRIPTOR_SET).expect("descriptors");
+    for message in pool.all_messages().filter(|it| it.package_name().starts_with("holdfast")) {
+        lines.extend(message.fields().map(|field| {
+            let (name, number, json) = (field.full_name(), field.number(), field.json_name());
+            format!("field {name} = {number} {:?} {:?} {json}", field.cardinality(), field.kind())
+        }));
+    }
+    for kind in pool.all_enums().filter(|it| it.package_name().starts_with("holdfast")) {
+        lines.extend(kind.values().map(|value| format!("enum {} = {}", value.full_name(), value.number())));
+    }
+    for service in pool.services() {
+        lines.extend(service.methods().map(|it| {
+            let stream = |streams| if streams { "stream " } else { "" };
+            let (input, output) = (stream(it.is_client_streaming()), stream(it.is_server_streaming()));
+            format!("rpc {}({input}{}) {output}{}", it.full_name(), it.input().name(), it.output().name())
+        }));
+    }
+}
+
+fn metrics(lines: &mut Lines) {
+    for metric in list::metrics() {
+        let name = metric.name();
+        lines.insert(format!("metric {name} {}", metric.kind()));
+        for (label, values) in &metric.labels {
+            lines.insert(format!("label {name} {label}"));
+            lines.extend(values.iter().map(|value| format!("label {name} {label}={value}")));
+        }
+    }
+    lines.extend(list::alerts().map(|alert| format!("alert {}", alert.name)));
+}
+
+/// The fields of a schema.
+fn schema(path: &str, node: &Value, lines: &mut Lines) {
+    lines.insert(format!("{path} {}", node["type"].as_str().unwrap_or("any")));
+    lines.extend(node["enum"].as_array().into_iter().flatten().map(|value| format!("{path} = {value}")));
+    for (name, below) in node["properties"].as_object().into_iter().flatten() {
+        schema(&format!("{path}.{name}"), below, lines);
+    }
+    if node["items"].is_object() {
+        schema(&format!("{path}[]"), &node["items"], lines);
+    }
+}
+
+fn crds(lines: &mut Lines) {
+    let yaml = holdfast_bridge::crds::yaml(None).expect("they can be written");
+    for crd in serde_saphyr::from_multiple::<Value>(&yaml).expect("YAML") {
+        let name = crd["metadata"]["name"].as_str().expect("a name");
+        let short_names = crd["spec"]["names"]["shortNames"].as_array().into_iter().flatten();
+        lines.extend(short_names.map(|short| format!("crd {name} short name {short}")));
+        for version in crd["spec"]["versions"].as_array().expect("versions") {
+            let path = format!("crd {name}/{} ", version["name"].as_str().expect("a name"));
+            schema(&path, &version["schema"]["openAPIV3Schema"], lines);
+        }
+    }
+}
+
+fn chart_values(path: &str, value: &Value, lines: &mut Lines) {
+    for (name, below) in value.as_object().into_iter().flatten() {
+        lines.insert(format!("{path}.{name}"));
+        chart_values(&format!("{path}.{name}"), below, lines);
+    }
+}
+
+fn files(path: &str, lines: &mut Lines) {
+    let here = Path::new(ROOT).join(path);
+    lines.insert(format!("path {path}"));
+    if here.is_dir() && !here.is_symlink() {
+        for entry in here.read_dir().expect("a directory") {
+            files(&format!("{path}/{}", entry.expect("an entry").file_name().display()), lines);
+        }
+    }
+}
+
+fn surface() -> Lines {
+    let mut lines = Lines::new();
+    let mut command = holdfast_cli::command();
+    command.build();
+    command_line(&command, "holdfast", &mut lines);
+    protobuf(&mut lines);
+    metrics(&mut lines);
+    crds(&mut lines);
+    lines.extend(holdfast_bridge::translate::annotations::names().map(|name| format!("annotation {name}")));
+    let values = fs::read_to_string(Path::new(ROOT).join("deploy/chart/values.yaml")).expect("the chart's values");
+    chart_values("chart ", &serde_saphyr::from_str(&values).expect("YAML"), &mut lines);
+    files("deploy", &mut lines);
+    lines
+}
+
+#[test]
+fn no_released_name_is_gone() {
+    let now = surface();
+    // `cargo xtask record` sets this.
+    if let Some(new) = std::env::var_os("HOLDFAST_RECORD") {
+        fs::write(Path::new(&new).join("surface.txt"), Vec::from_iter(now.clone()).join("\n") + "\n").expect("writes");
+    }
+    for release in crate::releases() {
+        let released = fs::read_to_string(release.join("surface.txt")).expect("each release has one");
+        let gone: Vec<&str> = released.lines().filter(|line| !now.contains(*line)).collect();
+        assert!(gone.is_empty(), "{} has these, so they must stay: {gone:#?}", release.display());
+    }
+}
+
+#[test]
+fn every_released_key_of_the_cni_configuration_is_read() {
+    let ipam = holdfast_cni::Ipam::read(&json!({
+        "type": "holdfast-ipam",
+        "agentDir": "/var/lib/holdfast-agent",
+        "pools": ["pods"],
+        "routes": [{"dst": "0.0.0.0/0", "gw": "10.0.0.1", "mtu": 1400}],
+        "dns": {"nameservers": ["10.0.0.2"], "domain": "example", "search": ["example"], "options": ["ndots:1"]},
+        "resolvConf": "/etc/resolv.conf",
+    }));
+    let ipam = ipam.expect("it was valid");
+    assert_eq!(
+        (ipam.pools, ipam.routes.len(), ipam.resolv_conf),
+        (vec!["pods".to_owned()], 1, Some("/etc/resolv.conf".into()))
+    );
+}
