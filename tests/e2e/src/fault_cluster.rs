@@ -233,7 +233,7 @@ impl FaultCluster {
         .await
     }
 
-    /// Waits like [`quiescent`](Group::quiescent), and asserts that all digests are equal and no invariant is broken.
+    /// Waits like [`quiescent`](FaultCluster::quiescent), and asserts that all digests are equal and no invariant is broken.
     pub async fn assert_equal_digests(&self) -> Vec<StatusResponse> {
         let all = self.quiescent().await;
         for status in &all {

@@ -9,7 +9,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 /// How often a test checks a condition that no event announces.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// Checks again and again until there is a result. Panics after [`PATIENCE`].
+/// Checks again and again until there is a result. Panics after a minute.
 pub async fn eventually<T>(what: &str, look: impl AsyncFnMut() -> Option<T>) -> T {
     eventually_within(PATIENCE, LOOK, what, look).await
 }
