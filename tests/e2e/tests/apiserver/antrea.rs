@@ -91,7 +91,8 @@ impl Writer {
         };
         let end = Instant::now() + span;
         tokio::spawn(async move {
-            while Instant::now() < end {
+            // A busy machine needs longer for enough writes.
+            while Instant::now() < end || (writer.writes <= 20 && Instant::now() < end + PATIENCE) {
                 writer.turn().await;
             }
             writer
@@ -191,11 +192,10 @@ async fn busy_writers_of_one_list_lose_no_entries() {
     let pool = pool("writers", &[range(&all[0], &all[all.len() - 1])], "10.9.0.1", 16);
     harness.api.create(Kind::IpPool, &pool).await;
     let span = Duration::from_secs(30);
-    let end = Instant::now() + span;
     let writers = ["one", "two"].map(|name| Writer::start(&harness.api, "writers", name, span));
     let (mut made, mut living) = (0, BTreeMap::<String, u32>::new());
     let mut dice = StdRng::seed_from_u64(4);
-    while Instant::now() < end {
+    while !writers.iter().all(JoinHandle::is_finished) {
         match dice.random_range(0..4) {
             0 | 1 if living.len() < 12 => {
                 made += 1;
