@@ -14,7 +14,7 @@ fn both_clients_work(mixed: &Mixed) {
             run(command_of(&binary).args(args).env("HOLDFAST_ENDPOINTS", mixed.group.endpoints().join(","))).expect(0)
         };
         holdfast(&["apply", "-f", examples().to_str().expect("text")]);
-        holdfast(&["rebalance"]);
+        holdfast(&["rebalance", "--max-moves=2"]);
         holdfast(&["reservation", "list"]).line("shop/kafka");
     }
 }
