@@ -45,10 +45,12 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize)
     let installed = |mixed: &Mixed| mixed.group.log(follower).matches("the ledger was replaced by a snapshot").count();
     let before = installed(mixed);
     mixed.stop(follower).await;
-    // The leader keeps only five entries behind a snapshot, which it takes every thirty.
-    for _ in 0..7 {
+    let missed = mixed.group.status(leader).await.expect("it runs").last_log_index;
+    eventually("the leader has purged what the follower lacks", async || {
         mixed.give(1).await;
-    }
+        (mixed.group.status(leader).await.ok()?.purged_index > Some(missed + 1)).then_some(())
+    })
+    .await;
     mixed.let_lead(leader).await;
     mixed.group.start(follower);
     eventually("it installs a snapshot", async || (installed(mixed) > before).then_some(())).await;
