@@ -7,7 +7,10 @@
 //! | `answers.json` | what the release's CLI printed about that state | `stored` |
 //! | `surface.txt` | every name that a program or a manifest may rely on | `surface` |
 //! | `paths.rs` | the public Rust paths | the compiler |
+//!
+//! `gateway` has the JSON fields that the CLI prints only for a controller with an Egress gateway.
 
+mod gateway;
 mod stored;
 mod surface;
 

@@ -78,7 +78,7 @@ fn forget_what_a_restore_changes(answer: &mut Value) {
 }
 
 /// Asserts that `now` has every field of `released`, which may have fewer. With `values`, these must be equal too.
-fn assert_has(now: &Value, released: &Value, path: &str, values: bool) {
+pub fn assert_has(now: &Value, released: &Value, path: &str, values: bool) {
     match (now, released) {
         (Value::Object(now), Value::Object(released)) => {
             for (name, released) in released {

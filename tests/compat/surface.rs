@@ -93,6 +93,41 @@ fn crds(lines: &mut Lines) {
     }
 }
 
+/// The words in the tables of the manual. The bridge's tests prove that these are exactly the words of the code.
+fn events_and_conditions(lines: &mut Lines) {
+    let page = fs::read_to_string(Path::new(ROOT).join("docs/conditions-and-events.md")).expect("the page");
+    for section in page.split("\n## ") {
+        for row in section.lines().filter(|line| line.starts_with("| `")) {
+            let cells: Vec<&str> = row.split('|').skip(1).map(|cell| cell.trim().trim_matches('`')).collect();
+            match section.lines().next() {
+                Some("Events") => lines.extend([format!("event {} {}", cells[0], cells[1])]),
+                Some("Conditions") => {
+                    lines.insert(format!("condition {}", cells[0]));
+                    // A cell of several words refers to another table.
+                    lines.extend((!cells[2].contains(' ')).then(|| format!("reason {}", cells[2])));
+                }
+                Some("Reasons to wait" | "Reasons to refuse") => lines.extend([format!("reason {}", cells[0])]),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The constants in our API group, read from the source because some are private. They include what the bridge only
+/// writes, such as the annotation of its Lease.
+fn qualified_names(path: &Path, lines: &mut Lines) {
+    if path.is_dir() {
+        for entry in path.read_dir().expect("a directory") {
+            qualified_names(&entry.expect("an entry").path(), lines);
+        }
+    } else if path.extension().is_some_and(|it| it == "rs") {
+        let source = fs::read_to_string(path).expect("text");
+        let names =
+            source.lines().filter_map(|line| line.split_once(": &str = \"holdfast.dev/")?.1.strip_suffix("\";"));
+        lines.extend(names.map(|name| format!("name holdfast.dev/{name}")));
+    }
+}
+
 fn chart_values(path: &str, value: &Value, lines: &mut Lines) {
     for (name, below) in value.as_object().into_iter().flatten() {
         lines.insert(format!("{path}.{name}"));
@@ -119,6 +154,8 @@ fn surface() -> Lines {
     metrics(&mut lines);
     crds(&mut lines);
     lines.extend(holdfast_bridge::translate::annotations::names().map(|name| format!("annotation {name}")));
+    qualified_names(&Path::new(ROOT).join("k8s-bridge/src"), &mut lines);
+    events_and_conditions(&mut lines);
     let values = fs::read_to_string(Path::new(ROOT).join("deploy/chart/values.yaml")).expect("the chart's values");
     chart_values("chart ", &serde_saphyr::from_str(&values).expect("YAML"), &mut lines);
     files("deploy", &mut lines);
