@@ -3,16 +3,43 @@
 //! Every debug build names the whole workspace. So dependencies have the features of `cargo test --workspace`, and are
 //! compiled once.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use xshell::{Shell, cmd};
 
+/// Cargo's target directory, however it is configured. xtask itself runs from its `debug` directory.
+pub fn target() -> PathBuf {
+    let xtask = std::env::current_exe().expect("Linux knows the path of a process");
+    xtask.ancestors().nth(2).expect("cargo has built xtask").to_owned()
+}
+
 /// The directory of a profile's binaries.
-pub fn directory(sh: &Shell, profile: &str) -> PathBuf {
-    sh.current_dir().join(sh.var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into())).join(profile)
+pub fn directory(profile: &str) -> PathBuf {
+    target().join(profile)
+}
+
+/// The `holdfast` that the tiers test: the debug build, or a link to `HOLDFAST_TEST_BINARY`.
+///
+/// Tests look for the CNI plugins, `holdfast-next` and the image beside that path. So the link gets a directory of its
+/// own, in which the debug build supplies the programs that the other build lacks.
+pub fn under_test(sh: &Shell) -> Result<PathBuf> {
+    let Some(other) = sh.var_os("HOLDFAST_TEST_BINARY") else { return Ok(directory("debug").join("holdfast")) };
+    let other = std::path::absolute(other).context("HOLDFAST_TEST_BINARY")?;
+    ensure!(other.is_file(), "HOLDFAST_TEST_BINARY: {} is not a file", other.display());
+    let mut hasher = DefaultHasher::new();
+    other.hash(&mut hasher);
+    let links = sh.create_dir(target().join(format!("under-test/{:016x}", hasher.finish())))?;
+    let link = |name: &str, to: &Path| cmd!(sh, "ln --symbolic --force {to}").arg(links.join(name)).quiet().run();
+    link("holdfast", &other)?;
+    for name in ["holdfast-ipam", "holdfast-announce", "holdfast-next"] {
+        let own = other.with_file_name(name);
+        link(name, &if own.is_file() { own } else { directory("debug").join(name) })?;
+    }
+    Ok(links.join("holdfast"))
 }
 
 /// Builds `holdfast`, the CNI plugins and the programs of `tests/e2e`.
@@ -28,7 +55,7 @@ pub fn next(sh: &Shell) -> Result<()> {
 /// Builds `holdfast` for production, and returns its path.
 pub fn release(sh: &Shell) -> Result<PathBuf> {
     cmd!(sh, "cargo build --release --locked").run()?;
-    Ok(directory(sh, "release").join("holdfast"))
+    Ok(directory("release").join("holdfast"))
 }
 
 /// Builds the image of a binary, as `holdfast.tar` beside it.

@@ -7,10 +7,11 @@ mod prerequisites;
 mod tiers;
 mod tools;
 
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use xshell::{Shell, cmd};
 
@@ -20,6 +21,8 @@ use tools::Tool;
 const SEEDS: u32 = 100;
 /// How many cases the simulation tier tries for each property of the ledger.
 const CASES: u32 = 256;
+/// How many seconds the outage of the Egress soak lasts.
+const OUTAGE: &str = "600";
 
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", about = "Holdfast's development tasks. CONTRIBUTING.md describes the test tiers.")]
@@ -67,7 +70,7 @@ enum Task {
     },
     /// Install the system packages that the tiers need, with apt-get
     Packages,
-    /// Write the generated files: CRDs, metrics reference, alerts, dashboards, golden rule sets
+    /// Write the generated files: CRDs, metrics reference, alerts, dashboards, golden rule sets, new golden bytes
     Generate,
     /// Record this build's data and interface, for the compatibility tests of later builds
     Record {
@@ -76,9 +79,8 @@ enum Task {
     },
     /// Build the container image from a release build
     Image {
-        /// The archive to write
-        #[arg(default_value = "target/holdfast.tar")]
-        archive: PathBuf,
+        /// The archive to write [default: holdfast.tar in cargo's target directory]
+        archive: Option<PathBuf>,
         /// The image's NAME:TAG [default: the one in deploy/]
         name: Option<String>,
     },
@@ -121,8 +123,10 @@ fn run() -> Result<()> {
         return build::exec_without(&cargo_variables);
     }
     sh.set_var("HOLDFAST_TOOLS", tools::directory()?);
-    let built = || build::directory(sh, "debug").join("holdfast").into();
-    sh.set_var("HOLDFAST_TEST_BINARY", std::path::absolute(sh.var_os("HOLDFAST_TEST_BINARY").unwrap_or_else(built))?);
+    sh.set_var("HOLDFAST_TEST_BINARY", build::under_test(sh)?);
+    if let Some(library) = prerequisites::faketime() {
+        sh.set_var("HOLDFAST_FAKETIME", library);
+    }
     sh.set_var("HOLDFAST_SCHEDULES", SEEDS.to_string());
     sh.set_var("PROPTEST_CASES", sh.var_os("PROPTEST_CASES").unwrap_or_else(|| CASES.to_string().into()));
     match task {
@@ -144,12 +148,13 @@ fn run() -> Result<()> {
         Task::Record { directory } => record(sh, &directory),
         Task::Image { archive, name } => {
             prerequisites::check(&[prerequisites::BUILDAH])?;
-            Ok(cmd!(sh, "deploy/image").arg(build::release(sh)?).arg(std::path::absolute(archive)?).args(name).run()?)
+            let archive = std::path::absolute(archive.unwrap_or_else(|| build::target().join("holdfast.tar")))?;
+            Ok(cmd!(sh, "deploy/image").arg(build::release(sh)?).arg(archive).args(name).run()?)
         }
         Task::Bench { name, binary, args } => bench(sh, &name, binary, &args),
         Task::Cluster => {
             tiers::KUBELET.prepare(sh)?;
-            Ok(sh.cmd(build::directory(sh, "debug").join("playground")).run()?)
+            Ok(sh.cmd(build::directory("debug").join("playground")).run()?)
         }
     }
 }
@@ -158,7 +163,25 @@ fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {
     sh.set_var("HOLDFAST_SOAK", "1");
     sh.set_var("HOLDFAST_SCHEDULES", "1000");
     sh.set_var("PROPTEST_CASES", "2000");
-    tiers::ALL.iter().filter(|tier| only.is_none_or(|name| name == tier.name)).try_for_each(|tier| tier.run(sh, args))
+    sh.set_var("HOLDFAST_OUTAGE", OUTAGE);
+    // The simulation counts up from this seed, so it must be far from overflow.
+    let seed = sh.var("HOLDFAST_SEED").unwrap_or_else(|_| (RandomState::new().hash_one(()) >> 32).to_string());
+    println!("HOLDFAST_SEED={seed}");
+    sh.set_var("HOLDFAST_SEED", seed);
+    let mut has_run = false;
+    for tier in tiers::ALL.iter().filter(|tier| only.is_none_or(|name| name == tier.name)) {
+        tier.prepare(sh)?;
+        if args.is_empty() {
+            // The long outage is a case of the Egress tier, and must not drop out of the soak unnoticed.
+            tier.require_match(sh, (tier.name == tiers::EGRESS.name).then(|| "outage".to_owned()).as_slice())?;
+        } else if !tier.has_match(sh, args)? {
+            continue;
+        }
+        tier.test(sh, args)?;
+        has_run = true;
+    }
+    ensure!(has_run, "no test matches `{}`: `cargo xtask TIER --list` names them", args.join(" "));
+    Ok(())
 }
 
 fn generate(sh: &Shell) -> Result<()> {
@@ -167,20 +190,32 @@ fn generate(sh: &Shell) -> Result<()> {
         sh.write_file(Path::new("deploy/crds").join(file), crds + "\n")?;
     }
     // With this variable, the tests that compare a generated file write it first. Golden bytes are only ever added.
-    Ok(cmd!(sh, "cargo test --workspace --locked --lib --test golden -- generated golden")
-        .env("HOLDFAST_BLESS", "1")
-        .run()?)
+    let _bless = sh.push_env("HOLDFAST_BLESS", "1");
+    // A filter applies to all targets of a command, and the tests of the target `golden` have other names.
+    cmd!(sh, "cargo test --workspace --locked --no-fail-fast --test golden").run()?;
+    cmd!(sh, "cargo test --workspace --locked --no-fail-fast --lib -- generated golden").run()?;
+    // Each version of Graphviz draws differently, so the picture stays unless its source has changed.
+    if !cmd!(sh, "git status --porcelain docs/architecture.dot").read()?.is_empty() {
+        ensure!(prerequisites::which("dot").is_some(), "dot is missing: install Graphviz to draw the architecture");
+        cmd!(sh, "dot -Tsvg docs/architecture.dot -o docs/architecture.svg").run()?;
+    }
+    Ok(())
 }
 
 fn record(sh: &Shell, directory: &Path) -> Result<()> {
     let directory = std::path::absolute(directory)?;
-    anyhow::ensure!(!directory.exists(), "{} exists, and what a release wrote must never change", directory.display());
+    ensure!(!directory.exists(), "{} exists, and what a release wrote must never change", directory.display());
     prerequisites::check(tiers::UPGRADE.prerequisites)?;
     tools::install(sh, tiers::KUBELET.tools)?;
     build::binaries(sh)?;
-    sh.cmd(build::directory(sh, "debug").join("record")).arg(&directory).run()?;
-    let test = cmd!(sh, "cargo test --workspace --locked --test compat -- surface::");
-    Ok(test.env("HOLDFAST_RECORD", directory).run()?)
+    // The compatibility tests take every directory for a release, so it appears only once it is complete.
+    let draft = build::target().join("record");
+    sh.remove_path(&draft)?;
+    sh.cmd(build::directory("debug").join("record")).arg(&draft).run()?;
+    cmd!(sh, "cargo test --workspace --locked --test compat -- surface::").env("HOLDFAST_RECORD", &draft).run()?;
+    ensure!(draft.join("surface.txt").exists(), "no test has written surface.txt");
+    directory.parent().map(|parent| sh.create_dir(parent)).transpose()?;
+    Ok(cmd!(sh, "mv --no-target-directory {draft} {directory}").run()?)
 }
 
 fn bench(sh: &Shell, name: &str, binary: Option<PathBuf>, args: &[String]) -> Result<()> {

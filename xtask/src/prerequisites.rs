@@ -21,11 +21,12 @@ use Prerequisite::{Faketime, Program, Root};
 
 pub const BUILDAH: Prerequisite = Program("buildah", "buildah");
 pub const IP: Prerequisite = Program("ip", "iproute2");
+pub const IPTABLES: Prerequisite = Program("iptables-nft", "iptables");
 pub const MKFS: Prerequisite = Program("mkfs.ext4", "e2fsprogs");
 pub const NFT: Prerequisite = Program("nft", "nftables");
 pub const PKILL: Prerequisite = Program("pkill", "procps");
 pub const RUNC: Prerequisite = Program("runc", "runc");
-const PACKAGED: [Prerequisite; 7] = [BUILDAH, IP, MKFS, NFT, PKILL, RUNC, Faketime];
+const PACKAGED: [Prerequisite; 8] = [BUILDAH, IP, IPTABLES, MKFS, NFT, PKILL, RUNC, Faketime];
 
 impl Prerequisite {
     fn is_met(self) -> bool {
@@ -36,11 +37,7 @@ impl Prerequisite {
                 unshare.status().is_ok_and(|status| status.success())
             }
             Program(name, _) => which(name).is_some(),
-            Faketime => {
-                let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-                let places = [multiarch.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
-                places.iter().any(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1").exists())
-            }
+            Faketime => faketime().is_some(),
         }
     }
 
@@ -56,6 +53,13 @@ impl Prerequisite {
 /// The path of a program in `PATH`.
 pub fn which(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|directory| directory.join(program)).find(|it| it.is_file())
+}
+
+/// The path of libfaketime. Distributions put it into different directories.
+pub fn faketime() -> Option<PathBuf> {
+    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    let places = [multiarch.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
+    places.iter().map(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1")).find(|it| it.exists())
 }
 
 /// Fails with a remedy for each prerequisite that is missing.

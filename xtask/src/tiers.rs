@@ -1,6 +1,8 @@
 //! The test tiers beyond `cargo test --workspace`, and what each needs.
 
-use anyhow::Result;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
 use xshell::{Cmd, Shell, cmd};
 
 use crate::build;
@@ -48,7 +50,7 @@ pub const KUBELET: Tier = Tier {
     selection: "--test kubelet",
     prerequisites: &[Root, BUILDAH, IP, NFT, PKILL, RUNC],
     tools: &[Tool::Kubernetes, Tool::Etcd, Tool::Containerd],
-    build: |sh| build::image(sh, &build::directory(sh, "debug").join("holdfast")),
+    build: |sh| build::image(sh, Path::new(&sh.var("HOLDFAST_TEST_BINARY")?)),
 };
 
 pub const UPGRADE: Tier = Tier {
@@ -82,10 +84,30 @@ impl Tier {
         Ok(self.cargo_test(sh).arg("--no-run").run()?)
     }
 
-    /// Prepares the tier, and runs its tests with these arguments.
+    /// Prepares the tier, and runs its tests with these arguments. It fails if they select no test.
     pub fn run(&self, sh: &Shell, args: &[String]) -> Result<()> {
         self.prepare(sh)?;
+        self.require_match(sh, args)?;
+        self.test(sh, args)
+    }
+
+    /// Runs the tests of a prepared tier.
+    pub fn test(&self, sh: &Shell, args: &[String]) -> Result<()> {
         Ok(self.cargo_test(sh).arg("--").args(args).run()?)
+    }
+
+    /// Whether the arguments select a test of a prepared tier. A test binary succeeds if they select none.
+    pub fn has_match(&self, sh: &Shell, args: &[String]) -> Result<bool> {
+        let args = args.iter().filter(|arg| *arg != "--list");
+        let list = self.cargo_test(sh).args(["--", "--list"]).args(args).read()?;
+        Ok(list.lines().any(|line| line.ends_with(": test")))
+    }
+
+    /// Fails unless the arguments select a test of a prepared tier.
+    pub fn require_match(&self, sh: &Shell, args: &[String]) -> Result<()> {
+        let (name, filter) = (self.name, args.join(" "));
+        ensure!(self.has_match(sh, args)?, "no test matches `{filter}`: `cargo xtask {name} --list` names them");
+        Ok(())
     }
 
     /// The command that runs the tests of a prepared tier.

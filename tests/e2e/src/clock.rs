@@ -1,8 +1,10 @@
 //! A wall clock that a test sets for other processes.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tempfile::TempDir;
+
+use crate::tools::faketime;
 
 /// The wall clock of the processes that have its environment. Their monotonic clock stays real.
 pub struct Clock {
@@ -38,12 +40,4 @@ impl Clock {
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
         ]
     }
-}
-
-/// The path of libfaketime, which replaces the system's clock. Distributions put it into different directories.
-fn faketime() -> PathBuf {
-    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let places = [multiarch.as_str(), "/usr/lib64", "/usr/lib", "/usr/local/lib"];
-    let mut places = places.into_iter().map(|lib| Path::new(lib).join("faketime/libfaketimeMT.so.1"));
-    places.find(|path| path.exists()).expect("libfaketime is missing: install the package libfaketime")
 }

@@ -17,6 +17,12 @@ pub fn tool(name: &str) -> PathBuf {
     path
 }
 
+/// The path of libfaketime, which replaces the system's clock.
+pub fn faketime() -> PathBuf {
+    let found = std::env::var_os("HOLDFAST_FAKETIME");
+    found.expect("libfaketime is unknown: install that package, and run this through `cargo xtask`").into()
+}
+
 /// A file that is built beside the `holdfast` binary, such as `holdfast-ipam`.
 #[track_caller]
 pub fn built(name: &str) -> PathBuf {
