@@ -21,6 +21,11 @@ jobs:
           go-version-file: xtask/go/go.mod
           cache-dependency-path: xtask/go/go.sum
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/holdfast/tools
+          # Each task installs only the tools that it needs, so each has a cache of its own.
+          key: tools-${{ runner.arch }}-${{ inputs.task }}-${{ hashFiles('xtask/src/tools.rs', 'xtask/go/go.*', 'rust-toolchain.toml') }}
       - name: cargo xtask ${{ inputs.task }}
         env:
           TASK: ${{ inputs.task }}
@@ -29,5 +34,6 @@ jobs:
           as_root() { sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" "$@"; }
           git config --global --add safe.directory "$PWD"
           read -ra task <<< "$TASK"
+          export HOLDFAST_TOOLS=$HOME/.cache/holdfast/tools
           as_root cargo xtask packages
           as_root cargo xtask "${task[@]}"
