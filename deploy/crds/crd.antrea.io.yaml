@@ -32,6 +32,10 @@ spec:
       jsonPath: .status.conditions[?(@.type=="IPAssigned")].status
       name: Ready
       type: string
+    - description: How many unfinished Pods it applies to
+      jsonPath: .status.selectedPods
+      name: Pods
+      type: integer
     - description: The source addresses, if there are several
       jsonPath: .spec.egressIPs
       name: EgressIPs
@@ -218,6 +222,9 @@ spec:
                     format: int64
                     type: integer
                 type: object
+              selectedPods:
+                description: How many unfinished Pods it applies to. Set by the Egress gateway.
+                type: integer
             type: object
         required:
         - spec

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::bounds::{ADDRESS_LENGTH_MAX, EGRESS_ITEMS_MAX};
 use super::definition::{Names, cluster_scoped};
 use super::schema::{
-    address, age, array, conditions, described, holdfast, long, object, of_condition, rule, selector, text, wide,
+    address, age, array, conditions, described, holdfast, integer, long, object, of_condition, rule, selector, text,
+    wide,
 };
 use crate::diagnostics::reasons::ConditionType;
 
@@ -55,6 +56,7 @@ pub(super) fn definition() -> Value {
             "egressIP": described(text(), "The first address that has a Node."),
             "egressIPs": described(placed, "Every address granted, in the order of the spec, and its Node."),
             "conditions": described(conditions(), "Whether it has its addresses and whether Nodes carry them."),
+            "selectedPods": described(integer(), "How many unfinished Pods it applies to. Set by the Egress gateway."),
             "holdfast": state,
         }),
     );
@@ -70,6 +72,10 @@ pub(super) fn definition() -> Value {
             "description": "The Node that carries the address",
         },
         of_condition("Ready", ConditionType::IPAssigned, "status", "Whether each address has a Node"),
+        {
+            "name": "Pods", "type": "integer", "jsonPath": ".status.selectedPods",
+            "description": "How many unfinished Pods it applies to",
+        },
         wide(json!({
             "name": "EgressIPs", "type": "string", "jsonPath": ".spec.egressIPs",
             "description": "The source addresses, if there are several",

@@ -93,7 +93,7 @@ mod tests {
             object.expect("is there").keys().map(String::as_str).collect::<Vec<_>>().join(" ")
         };
         let [egress, external, pool, reservation] = definitions();
-        assert_eq!(fields(&egress, ""), "conditions egressIP egressIPs egressNode holdfast");
+        assert_eq!(fields(&egress, ""), "conditions egressIP egressIPs egressNode holdfast selectedPods");
         assert_eq!(fields(&egress, "/egressIPs/items/properties"), "ip node");
         assert_eq!(fields(&external, ""), "conditions holdfast usage");
         assert_eq!(fields(&pool, ""), "conditions holdfast ipAddresses usage");

@@ -249,6 +249,7 @@ fn text(why: MoveReason) -> &'static str {
         MoveReason::NodeMismatch => "the Node no longer matches the pool's selector, or is not Linux",
         MoveReason::OverCapacity => "the Node may carry fewer addresses than it did",
         MoveReason::NodeDrained => "the Node is drained",
+        MoveReason::NodeExcluded => "the Node is excluded from the pool: it cannot serve it, or is cordoned",
         MoveReason::Pin => "it was pinned",
         MoveReason::Rebalance => "a rebalance",
         MoveReason::Recomputed => "the policy consistent-hash computed another Node",

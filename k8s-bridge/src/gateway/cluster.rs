@@ -1,4 +1,4 @@
-//! The addresses of Nodes, and the networks of Pods and Services.
+//! The addresses of Nodes, the networks of Pods and Services, and the Nodes of static Egress IPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,6 +19,11 @@ pub struct Cluster {
     pub nodes: BTreeMap<Name, ClusterNode>,
     /// The `podCIDRs` of all Nodes and the networks of Services, ascending.
     pub networks: Vec<IpNet>,
+    /// The networks of Services alone, ascending.
+    pub services: Vec<IpNet>,
+    /// For each Egress with the annotation `holdfast.dev/static-node`, its value: the only Node that may host a static
+    /// Egress IP. A value that is no Node name is here too, so that no Node matches.
+    pub static_nodes: BTreeMap<Name, Name>,
 }
 
 /// One Node.
@@ -28,6 +33,8 @@ pub struct ClusterNode {
     pub addresses: Vec<IpAddr>,
     /// Whether it is cordoned, or its kubelet says that it shuts down.
     pub leaving: bool,
+    /// Whether it is cordoned: `spec.unschedulable`.
+    pub cordoned: bool,
 }
 
 /// What a [`Cluster`] is made of. Most versions of a Node change nothing here.
@@ -35,6 +42,7 @@ pub struct ClusterNode {
 pub struct ClusterParts {
     nodes: BTreeMap<Name, (ClusterNode, Vec<IpNet>)>,
     services: Vec<IpNet>,
+    static_nodes: BTreeMap<Name, Name>,
     has_changed: bool,
 }
 
@@ -47,7 +55,8 @@ impl ClusterParts {
         let mut conditions = node.status.conditions.iter();
         let shuts_down = conditions.any(|it| &*it.kind == "Ready" && it.message.contains(SHUTTING_DOWN));
         let networks: Vec<IpNet> = node.spec.pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
-        let now = (ClusterNode { addresses, leaving: node.spec.unschedulable || shuts_down }, networks);
+        let cordoned = node.spec.unschedulable;
+        let now = (ClusterNode { addresses, leaving: cordoned || shuts_down, cordoned }, networks);
         self.has_changed |= self.nodes.get(&node.metadata.name) != Some(&now);
         self.nodes.insert(node.metadata.name.clone(), now);
     }
@@ -63,6 +72,15 @@ impl ClusterParts {
         self.services = networks;
     }
 
+    /// Notes the value of an Egress's annotation `holdfast.dev/static-node`, or that there is none.
+    pub fn put_static_node(&mut self, egress: &Name, node: Option<&Name>) {
+        let before = match node {
+            Some(node) => self.static_nodes.insert(egress.clone(), node.clone()),
+            None => self.static_nodes.remove(egress),
+        };
+        self.has_changed |= before.as_ref() != node;
+    }
+
     /// The cluster, if it has changed since the last call.
     pub fn take_change(&mut self) -> Option<Cluster> {
         std::mem::take(&mut self.has_changed).then(|| self.whole())
@@ -73,6 +91,12 @@ impl ClusterParts {
         let of_pods = self.nodes.values().flat_map(|(_, networks)| networks);
         let networks: BTreeSet<IpNet> = of_pods.chain(&self.services).map(IpNet::trunc).collect();
         let nodes = self.nodes.iter().map(|(name, (node, _))| (name.clone(), node.clone())).collect();
-        Cluster { nodes, networks: networks.into_iter().collect() }
+        let services: BTreeSet<IpNet> = self.services.iter().map(IpNet::trunc).collect();
+        Cluster {
+            nodes,
+            networks: networks.into_iter().collect(),
+            services: services.into_iter().collect(),
+            static_nodes: self.static_nodes.clone(),
+        }
     }
 }

@@ -21,12 +21,13 @@ pub struct Findings {
     queues: Arc<WorkQueues>,
     realised: ByEgress<Realisations>,
     older: ByEgress<BTreeSet<Name>>,
+    selected: ByEgress<u32>,
 }
 
 impl Findings {
     /// Nothing is known yet.
     pub fn new(objects: Arc<Objects>, queues: Arc<WorkQueues>) -> Findings {
-        Findings { objects, queues, realised: Mutex::default(), older: Mutex::default() }
+        Findings { objects, queues, realised: Mutex::default(), older: Mutex::default(), selected: Mutex::default() }
     }
 
     /// What is realised of an Egress. `None` until the gateway has published.
@@ -37,6 +38,27 @@ impl Findings {
     /// The older Egresses to which an Egress loses Pods. `None` until the Pods are listed.
     pub fn older(&self, egress: &Name) -> Option<BTreeSet<Name>> {
         find(&self.older, egress)
+    }
+
+    /// How many Pods an Egress applies to. `None` until the Pods are listed.
+    pub fn selected(&self, egress: &Name) -> Option<u32> {
+        find(&self.selected, egress)
+    }
+
+    /// Changes the numbers of Pods of some Egresses. After the first call, any other Egress has none.
+    pub fn put_selected(&self, counts: BTreeMap<Name, u32>) {
+        let mut selected = self.selected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed = if selected.is_none() { self.objects.cache.keys(Kind::Egress) } else { Vec::new() };
+        let all = selected.get_or_insert_default();
+        for (name, count) in counts {
+            let before = if count == 0 { all.remove(&name) } else { all.insert(name.clone(), count) };
+            if before.unwrap_or_default() != count {
+                changed.push(Key::cluster(Kind::Egress, name));
+            }
+        }
+        if !changed.is_empty() {
+            self.queues.mirror.add_all(changed);
+        }
     }
 
     /// Replaces all overlaps.

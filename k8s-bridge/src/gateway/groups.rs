@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
+use super::pod_selection::PodLabels;
 use super::rules::{Rule, Rules};
 
 /// The Egresses that lose Pods, each with the older Egresses that get them.
@@ -144,9 +145,15 @@ impl LabelGroups {
         pods
     }
 
-    /// The Egresses that have rules.
-    pub fn egresses(&self) -> impl Iterator<Item = &Name> {
-        self.verdicts.rules.egresses()
+    /// The rules of all Egresses.
+    pub fn rules(&self) -> &Rules {
+        &self.verdicts.rules
+    }
+
+    /// The labels of a group and of its Namespace.
+    pub fn labels<'a>(&'a self, id: &'a GroupId) -> PodLabels<'a> {
+        let of_namespace = self.namespaces.get(&id.namespace).and_then(|namespace| namespace.labels.as_ref());
+        PodLabels { namespace: &id.namespace, of_namespace, own: &id.labels }
     }
 
     /// The Egresses that select a group, of which the first gets it. `None` while its Namespace is unknown.

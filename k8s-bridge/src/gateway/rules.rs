@@ -53,6 +53,16 @@ impl Rules {
         self.by_egress.keys()
     }
 
+    /// Whether an Egress has rules.
+    pub fn has(&self, egress: &Name) -> bool {
+        self.by_egress.contains_key(egress)
+    }
+
+    /// The rules of an Egress.
+    pub fn of(&self, egress: &Name) -> impl Iterator<Item = &Rule> {
+        self.by_egress.get(egress).into_iter().flatten().map(Arc::as_ref)
+    }
+
     /// Replaces the rules of an Egress. Returns the former and the new ones, or none if they are the same.
     pub fn put(&mut self, egress: &Name, rules: Vec<Rule>) -> Vec<Arc<Rule>> {
         let new: Vec<Arc<Rule>> = rules.into_iter().map(Arc::new).collect();

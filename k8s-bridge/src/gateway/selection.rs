@@ -7,6 +7,8 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
 use super::groups::{GroupId, LabelGroups, Overlaps};
+use super::pod_counts::{PodCounts, SelectedPod};
+use super::pod_selection::{PodSelection, explain};
 use super::rules::Rule;
 use crate::watch::pods::runtime_uid;
 
@@ -28,6 +30,8 @@ pub struct RunningPod {
     pub uid: Name,
     /// Its Namespace.
     pub namespace: Name,
+    /// Its name.
+    pub name: Name,
     /// Its Node.
     pub node: Name,
     /// The addresses in its status.
@@ -61,11 +65,13 @@ pub struct Selection {
     /// The sum of all changes that were taken, and the addresses for which it may be out of date.
     named: BTreeMap<IpAddr, PodAddress>,
     dirty: BTreeSet<IpAddr>,
+    counts: PodCounts,
 }
 
 impl Selection {
     /// Replaces the rules of an Egress. One that is deleted has none.
     pub fn put_egress(&mut self, name: &Name, rules: Vec<Rule>) {
+        self.counts.touch_egress(name);
         for uid in self.groups.put_egress(name, rules) {
             self.touch(&uid);
         }
@@ -99,6 +105,7 @@ impl Selection {
     /// Notes that a Pod is deleted or has finished. It may still send, so it keeps the addresses of its attachments.
     pub fn delete_pod(&mut self, uid: &Name) {
         self.end_claims(uid);
+        self.counts.put(uid, None);
         let is_attached = self.attachments(uid).next().is_some();
         let Some(member) = self.members.get_mut(uid) else { return };
         member.is_deleted = true;
@@ -119,9 +126,11 @@ impl Selection {
             if self.members.get(&former).is_some_and(|member| member.is_deleted) {
                 self.delete_pod(&former);
             }
+            self.recount(&former);
         }
         if let Some(uid) = uid {
             self.attached_to.insert((uid.clone(), address));
+            self.recount(&uid);
             self.attached.insert(address, uid);
         }
     }
@@ -147,6 +156,35 @@ impl Selection {
         self.named.iter().map(|(address, pod)| (*address, Some(pod.clone()))).collect()
     }
 
+    /// The Nodes that have begun or ceased to await a selected Pod's first address since the last call.
+    pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
+        self.counts.take_awaited()
+    }
+
+    /// The sum of all changes of awaiting Nodes that were taken.
+    pub fn whole_awaited(&self) -> Vec<(Name, bool)> {
+        self.counts.whole_awaited()
+    }
+
+    /// The Egresses whose number of unfinished Pods may have changed since the last call. One with `None` has no rules.
+    pub fn take_selected(&mut self) -> Vec<(Name, Option<u32>)> {
+        let counted = |(egress, count): (Name, u32)| {
+            let count = self.groups.rules().has(&egress).then_some(count);
+            (egress, count)
+        };
+        self.counts.take_selected().into_iter().map(counted).collect()
+    }
+
+    /// Explains an unfinished Pod, by a scan of all. `selectorless` are the Egresses that have no valid selector.
+    pub(super) fn explain(&self, namespace: &Name, name: &Name, selectorless: &BTreeSet<Name>) -> Option<PodSelection> {
+        let is_named = |it: &&Member| !it.is_deleted && it.pod.name == *name && it.pod.namespace == *namespace;
+        let Member { pod, group, .. } = self.members.values().find(is_named)?;
+        let claimed: BTreeSet<IpAddr> = pod.addresses.iter().copied().chain(self.attachments(&pod.uid)).collect();
+        let addresses = claimed.into_iter().filter(|address| self.owner(*address) == Some(&pod.uid)).collect();
+        let (egress, why) = explain(self.groups.rules(), selectorless, self.groups.labels(group));
+        Some(PodSelection { node: pod.node.clone(), addresses, egress, why })
+    }
+
     /// All overlaps, unless they are known to be those of the last call.
     pub fn take_overlaps(&mut self) -> Option<Overlaps> {
         self.groups.take_overlaps()
@@ -154,14 +192,18 @@ impl Selection {
 
     /// The Egresses that have rules, and the addresses that are attached.
     pub(super) fn known(&self) -> (BTreeSet<Name>, BTreeSet<IpAddr>) {
-        (self.groups.egresses().cloned().collect(), self.attached.keys().copied().collect())
+        (self.groups.rules().egresses().cloned().collect(), self.attached.keys().copied().collect())
     }
 
     fn resolve(&self, address: IpAddr) -> Option<PodAddress> {
-        let uid = self.attached.get(&address).or_else(|| self.claimant(address))?;
+        let uid = self.owner(address)?;
         let Member { pod, group, .. } = self.members.get(uid)?;
         let egress = self.groups.selecting(group)?.first().cloned();
         Some(PodAddress { node: pod.node.clone(), uid: runtime_uid(uid).into(), egress })
+    }
+
+    fn owner(&self, address: IpAddr) -> Option<&Name> {
+        self.attached.get(&address).or_else(|| self.claimant(address))
     }
 
     /// Of the Pods whose status shows an address, one that is not terminating has it, and then the newest.
@@ -188,5 +230,16 @@ impl Selection {
         let shown = self.members.get(uid).into_iter().flat_map(|member| &member.pod.addresses);
         let addresses: Vec<IpAddr> = shown.copied().chain(self.attachments(uid)).collect();
         self.dirty.extend(addresses);
+        self.recount(uid);
+    }
+
+    fn recount(&mut self, uid: &Name) {
+        let member = self.members.get(uid).filter(|member| !member.is_deleted);
+        let selected = member.and_then(|Member { pod, group, .. }| {
+            let egress = self.groups.selecting(group)?.first()?.clone();
+            let is_awaited = !pod.is_terminating && pod.addresses.is_empty() && self.attachments(uid).next().is_none();
+            Some(SelectedPod { egress, awaited_on: is_awaited.then(|| pod.node.clone()) })
+        });
+        self.counts.put(uid, selected);
     }
 }

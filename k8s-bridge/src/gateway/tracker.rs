@@ -11,22 +11,29 @@ use holdfast_statemachine::{Event, Name, Revision, address};
 use kube::Client;
 use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, sleep_until};
 
 use super::cluster::ClusterParts;
+use super::count_rate_limit::CountRateLimit;
 use super::egress_status::Findings;
+use super::pod_queries::ExplainRequest;
+use super::pod_selection::PodSelection;
 use super::rules::Rule;
 use super::selection::{RunningPod, Selection};
 use super::service_cidrs::service_cidrs;
 use super::view::{GatewayView, Source, Update};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
 use crate::objects::opaque_fields::OpaqueFields;
-use crate::objects::{AppliedTo, Kind, Object, ObjectMeta, Pod};
-use crate::translate;
+use crate::objects::{AppliedTo, Egress, Kind, Object, ObjectMeta, Pod};
+use crate::translate::{self, annotations};
 use crate::watch::WatchEvent;
 
 /// The most sightings, or changes of the ledger, that are read at once. It is a page of a list.
 const BATCH: usize = 500;
+/// The most requests to explain a Pod that are queued. People make them, and further callers wait.
+const REQUESTS_MAX: usize = 16;
 
 /// Keeps the gateway's view up to date during one leader session.
 pub struct Tracker<L> {
@@ -38,6 +45,11 @@ pub struct Tracker<L> {
     cluster: ClusterParts,
     /// What Egresses select as the API server has them, whether or not the ledger has accepted that.
     written: HashMap<Name, Rule>,
+    /// The Egresses that the API server has without a valid selector.
+    selectorless: BTreeSet<Name>,
+    /// The Node of each unfinished hostNetwork Pod.
+    host_pods: HashMap<Key, Name>,
+    rate_limit: CountRateLimit,
     /// The kinds whose first list is not complete.
     unlisted: BTreeSet<Kind>,
 }
@@ -53,6 +65,9 @@ impl<L: Ledger> Tracker<L> {
             selection: Selection::default(),
             cluster: ClusterParts::default(),
             written: HashMap::new(),
+            selectorless: BTreeSet::new(),
+            host_pods: HashMap::new(),
+            rate_limit: CountRateLimit::default(),
             unlisted: [Kind::Namespace, Kind::Node, Kind::Pod, Kind::Egress].into(),
         }
     }
@@ -63,9 +78,11 @@ impl<L: Ledger> Tracker<L> {
         let mut services = service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would take the Services' networks away for a moment.
         let mut services_were_tried = false;
+        let (explainer, mut requests) = mpsc::channel(REQUESTS_MAX);
         let mut after = self.read_ledger().await;
         loop {
             let mut batch = Vec::new();
+            let counts_at = self.rate_limit.next();
             tokio::select! {
                 received = sightings.recv_many(&mut batch, BATCH) => if received == 0 {
                     return;
@@ -76,6 +93,8 @@ impl<L: Ledger> Tracker<L> {
                         self.cluster.put_services(networks);
                     }
                 }
+                Some(request) = requests.recv() => self.explain(request),
+                () = sleep_until(counts_at.unwrap_or_else(Instant::now)), if counts_at.is_some() => {}
                 Ok(()) = revision.changed() => {}
                 Ok(()) = subscribed.changed() => {}
             }
@@ -87,14 +106,43 @@ impl<L: Ledger> Tracker<L> {
                 consume_budget().await;
             }
             if services_were_tried && self.unlisted.is_empty() {
+                self.share(&explainer);
                 self.send();
             }
         }
     }
 
+    /// Passes on the numbers of selected Pods: to queries at once, and to the status of Egresses with a rate limit.
+    fn share(&mut self, explainer: &mpsc::Sender<ExplainRequest>) {
+        let counts = self.selection.take_selected();
+        self.view.share(self.source, |queries| {
+            queries.explainer.get_or_insert_with(|| explainer.clone());
+            for (egress, count) in &counts {
+                match count.or_else(|| self.selectorless.contains(egress).then_some(0)) {
+                    Some(count) => queries.selected.insert(egress.clone(), count),
+                    None => queries.selected.remove(egress),
+                };
+            }
+        });
+        let counts = counts.into_iter().map(|(egress, count)| (egress, count.unwrap_or_default()));
+        self.findings.put_selected(self.rate_limit.pass(counts, Instant::now()));
+    }
+
+    fn explain(&self, ExplainRequest { namespace, name, reply }: ExplainRequest) {
+        let on_host = self.host_pods.get(&Key::pod(&namespace, &name)).cloned().map(PodSelection::of_host_network);
+        // The caller may have given up.
+        let _ = reply.send(on_host.or_else(|| self.selection.explain(&namespace, &name, &self.selectorless)));
+    }
+
     fn send(&mut self) {
-        let change = Update { whole: false, pods: self.selection.take_changes(), cluster: self.cluster.take_change() };
-        let whole = || Update { whole: true, pods: self.selection.whole(), cluster: Some(self.cluster.whole()) };
+        let (pods, awaited) = (self.selection.take_changes(), self.selection.take_awaited());
+        let change = Update { whole: false, pods, cluster: self.cluster.take_change(), awaited };
+        let whole = || Update {
+            whole: true,
+            pods: self.selection.whole(),
+            cluster: Some(self.cluster.whole()),
+            awaited: self.selection.whole_awaited(),
+        };
         self.view.send(self.source, change, whole);
         if let Some(overlaps) = self.selection.take_overlaps() {
             self.findings.put_overlaps(overlaps);
@@ -168,18 +216,16 @@ impl<L: Ledger> Tracker<L> {
                 Ok(Object::Namespace(it)) => self.selection.put_namespace(it.metadata.name.clone(), labels),
                 Ok(Object::Node(node)) => self.cluster.put_node(node),
                 Ok(Object::Pod(pod)) => self.note_pod(&live.uid, pod, labels),
-                Ok(Object::Egress(egress)) => {
-                    let name = &egress.metadata.name;
-                    let created =
-                        CreationKey { seconds: created_at(&egress.metadata), revision: 0, name: name.clone() };
-                    self.note_egress(name, rule(created, &egress.spec.applied_to));
-                }
+                Ok(Object::Egress(egress)) => self.note_egress(&egress.metadata.name, Some(egress)),
                 _ => {}
             },
             WatchEvent::Gone { key, uid } => match key.kind {
                 Kind::Namespace => self.selection.delete_namespace(&key.name),
                 Kind::Node => self.cluster.delete_node(&key.name),
-                Kind::Pod => self.selection.delete_pod(&uid),
+                Kind::Pod => {
+                    self.selection.delete_pod(&uid);
+                    self.note_host_pod(key, &uid, None);
+                }
                 Kind::Egress => self.note_egress(&key.name, None),
                 Kind::IpPool | Kind::ExternalIpPool | Kind::StatefulSet => {}
             },
@@ -187,7 +233,17 @@ impl<L: Ledger> Tracker<L> {
         }
     }
 
-    fn note_egress(&mut self, name: &Name, written: Option<Rule>) {
+    fn note_egress(&mut self, name: &Name, egress: Option<&Egress>) {
+        self.cluster.put_static_node(name, egress.and_then(|it| it.metadata.annotations.get(annotations::STATIC_NODE)));
+        let written = egress.and_then(|egress| {
+            let created = CreationKey { seconds: created_at(&egress.metadata), revision: 0, name: name.clone() };
+            rule(created, &egress.spec.applied_to)
+        });
+        if egress.is_some() && written.is_none() {
+            self.selectorless.insert(name.clone());
+        } else {
+            self.selectorless.remove(name);
+        }
         match written {
             Some(written) => self.written.insert(name.clone(), written),
             None => self.written.remove(name),
@@ -195,11 +251,30 @@ impl<L: Ledger> Tracker<L> {
         self.read_egress(name);
     }
 
+    /// Notes a version of a hostNetwork Pod, or that any Pod is gone.
+    fn note_host_pod(&mut self, key: Key, uid: &Name, pod: Option<&Pod>) {
+        match pod.filter(|pod| !translate::pod_is_gone(pod)).and_then(|pod| pod.spec.node_name.clone()) {
+            Some(node) => self.host_pods.insert(key, node),
+            None => self.host_pods.remove(&key),
+        };
+        self.view.share(self.source, |queries| {
+            if pod.is_some_and(|pod| pod.metadata.deletion_timestamp.is_none()) {
+                queries.on_host.insert(uid.clone());
+            } else {
+                queries.on_host.remove(uid);
+            }
+        });
+    }
+
     fn note_pod(&mut self, uid: &Name, pod: &Pod, labels: Labels) {
-        let Some(node) = pod.spec.node_name.clone().filter(|_| !pod.spec.host_network) else { return };
+        if pod.spec.host_network {
+            return self.note_host_pod(Key::pod(&pod.metadata.namespace(), &pod.metadata.name), uid, Some(pod));
+        }
+        let Some(node) = pod.spec.node_name.clone() else { return };
         let running = RunningPod {
             uid: uid.clone(),
             namespace: pod.metadata.namespace(),
+            name: pod.metadata.name.clone(),
             node,
             addresses: pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect(),
             is_terminating: pod.metadata.deletion_timestamp.is_some(),

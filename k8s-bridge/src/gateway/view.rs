@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::Name;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::cluster::Cluster;
+use super::pod_queries::{ExplainRequest, NotListed, PodQueries};
+use super::pod_selection::PodSelection;
 use super::selection::PodAddress;
 use crate::status::{Realisation, Realisations};
 
@@ -20,6 +22,9 @@ pub struct Update {
     pub pods: Vec<(IpAddr, Option<PodAddress>)>,
     /// The cluster, if it has changed or the update is whole.
     pub cluster: Option<Cluster>,
+    /// Whether a Node awaits a Pod: one that an Egress selects, is neither finished nor being deleted, and has no address
+    /// yet. It lists the Nodes for which that has changed, or in a whole update all for which it is true.
+    pub awaited: Vec<(Name, bool)>,
 }
 
 /// The latest term in which the gateway has published, and what was realised of each Egress then.
@@ -40,6 +45,8 @@ struct Subscription {
     source: u64,
     /// Whether this subscriber has had a whole update from that source.
     has_whole: bool,
+    /// What that source shares, whether or not there is a subscriber.
+    queries: PodQueries,
 }
 
 impl GatewayView {
@@ -68,6 +75,36 @@ impl GatewayView {
         });
     }
 
+    /// Whether this leader session's watch shows a hostNetwork Pod with this UID and without a `deletionTimestamp`,
+    /// whatever its phase. It is false if that is not known.
+    pub fn runs_on_host(&self, pod_uid: &str) -> bool {
+        self.subscription().queries.on_host.contains(pod_uid)
+    }
+
+    /// For every Egress, how many unfinished Pods it applies to. It is empty until this leader
+    /// has listed the Pods.
+    pub fn selected_pods(&self) -> BTreeMap<Name, u32> {
+        self.subscription().queries.selected.clone()
+    }
+
+    /// Which Egress selects a Pod, and why. `None` if no such Pod is scheduled and unfinished.
+    pub async fn explain_pod(&self, namespace: &str, name: &str) -> Result<Option<PodSelection>, NotListed> {
+        let explainer = self.subscription().queries.explainer.clone().ok_or(NotListed)?;
+        let (reply, answer) = oneshot::channel();
+        let request = ExplainRequest { namespace: namespace.into(), name: name.into(), reply };
+        // Either channel closes only when the leader session ends.
+        explainer.send(request).await.map_err(|_| NotListed)?;
+        answer.await.map_err(|_| NotListed)
+    }
+
+    /// Changes what queries find, unless the source has ended.
+    pub(super) fn share(&self, source: u64, change: impl FnOnce(&mut PodQueries)) {
+        let mut subscription = self.subscription();
+        if subscription.source == source {
+            change(&mut subscription.queries);
+        }
+    }
+
     /// Follows what is published.
     pub(super) fn published(&self) -> watch::Receiver<Published> {
         self.published.subscribe()
@@ -83,7 +120,7 @@ impl GatewayView {
         let mut subscription = self.subscription();
         let Some(updates) = subscription.updates.as_ref().filter(|_| subscription.source == source) else { return };
         let update = if subscription.has_whole { change } else { whole() };
-        let has_news = update.cluster.is_some() || !update.pods.is_empty();
+        let has_news = update.cluster.is_some() || !update.pods.is_empty() || !update.awaited.is_empty();
         if has_news && updates.send(update).is_err() {
             subscription.updates = None;
         }
@@ -115,6 +152,7 @@ impl Drop for Source {
     fn drop(&mut self) {
         let mut subscription = self.view.subscription();
         subscription.source += 1;
+        subscription.queries = PodQueries::default();
         subscription.has_whole = false;
     }
 }

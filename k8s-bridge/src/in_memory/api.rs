@@ -39,6 +39,8 @@ struct State {
     answers: VecDeque<(String, u16, Value)>,
     /// Objects whose spec cannot be written, and the code of each refusal.
     refused_specs: BTreeMap<String, u16>,
+    /// A field of `status` that the CRD lacks.
+    pruned: Option<&'static str>,
     /// The codes of the next answers to lists.
     lists: VecDeque<u16>,
     /// Requests whose path contains the first text are answered by a proxy, with the code 404 and this body.
@@ -115,6 +117,11 @@ impl Api {
     /// Ends [`Api::refuse_spec`].
     pub fn accept_spec(&self, path: &str) {
         self.0.state.lock().expect("nobody panicked").refused_specs.remove(path);
+    }
+
+    /// Drops this field from every status that is written, as with a CRD that lacks it.
+    pub fn prune(&self, field: Option<&'static str>) {
+        self.0.state.lock().expect("nobody panicked").pruned = field;
     }
 
     /// Gives the next lists of a collection these codes.
@@ -207,7 +214,7 @@ impl Api {
             Some(name) => (name, "status"),
             None => (path, "spec"),
         };
-        let version = state.version + 1;
+        let (version, pruned) = (state.version + 1, state.pruned);
         if *method == Method::POST {
             return state.create(path, body);
         }
@@ -227,6 +234,9 @@ impl Api {
         }
         if part == "status" {
             object["status"] = body["status"].clone();
+            if let (Some(status), Some(field)) = (object["status"].as_object_mut(), pruned) {
+                status.remove(field);
+            }
         } else {
             for (field, value) in body["spec"].as_object().into_iter().flatten() {
                 match value {

@@ -221,7 +221,9 @@ impl Affected {
                 self.reasons.egresses = true;
             }
             Event::Pinned { egress, .. } => self.egress(egress),
-            Event::Drained { .. } | Event::Settings | Event::Liveness(_) => self.reasons.egresses = true,
+            Event::Drained { .. } | Event::Excluded { .. } | Event::Settings | Event::Liveness(_) => {
+                self.reasons.egresses = true;
+            }
             Event::SessionBegun { node, .. } | Event::SessionChanged { node, .. } | Event::SessionEnded { node } => {
                 self.object(&ObjectId::Node(node.clone()));
             }
@@ -240,6 +242,7 @@ impl Affected {
             | Event::AdoptionBegun { .. }
             | Event::Conflict(_)
             | Event::AdoptionEnded { .. }
+            | Event::Witnesses { .. }
             | Event::Rules { .. } => {}
         }
     }

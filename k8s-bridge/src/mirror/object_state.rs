@@ -24,6 +24,8 @@ pub struct ObjectState<M> {
     shown: Option<Arc<Live>>,
     /// The object as our last write of its status left it.
     pub written: Option<Arc<Live>>,
+    /// The `selectedPods` that the API server has pruned from that write.
+    pub pruned_count: Option<u64>,
     /// No request is made before this time.
     pub not_before: Option<Instant>,
     failures: u32,

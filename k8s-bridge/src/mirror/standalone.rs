@@ -20,7 +20,8 @@ use crate::objects::key::Key;
 use crate::objects::{Kind, Object};
 use crate::status::{
     Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete, is_newer,
-    is_newer_in, is_up_to_date, json_bytes, spec_is_not_written, time_of,
+    is_newer_in, is_up_to_date, json_bytes, lacks_only_pruned_count, pruned_count, put_selected_pods,
+    spec_is_not_written, time_of,
 };
 use crate::watch::Live;
 
@@ -63,6 +64,9 @@ impl<L: Ledger> Standalone<L> {
         let time = time_of(Timestamp::now().as_second());
         let gateway = self.gateway.as_deref();
         let mut wanted = wanted_status(&self.ledger, &pass.context.feedback, gateway, &pass.key, live, &time)?;
+        if let Some(findings) = gateway.filter(|_| pass.key.kind == Kind::Egress) {
+            put_selected_pods(&mut wanted.status, findings.selected(&pass.key.name), &live.status);
+        }
         if let Some(refusal) = &pass.state.spec_refusal {
             spec_is_not_written(&mut wanted.status, &refusal.why, live.generation, &time);
         }
@@ -134,7 +138,9 @@ impl<L: Ledger> Strategy for Standalone<L> {
                 debug!(object = %pass.key, "the status is newer than this replica's ledger");
                 return Next::UpToDate;
             }
-            if is_up_to_date(&live.status, &wanted.status) {
+            if is_up_to_date(&live.status, &wanted.status)
+                || lacks_only_pruned_count(&live.status, &wanted.status, pass.state.pruned_count)
+            {
                 pass.found_intact(Part::Status);
                 return pass.status_is_right();
             }
@@ -161,6 +167,7 @@ impl<L: Ledger> Strategy for Standalone<L> {
                         pass.repaired(Part::Status, &live.uid, &other);
                     }
                     pass.state.answered(live.clone());
+                    pass.state.pruned_count = pruned_count(&wanted.status, &live.status);
                     pass.state.written = Some(live);
                     return pass.status_is_right();
                 }

@@ -131,6 +131,7 @@ pub(super) fn unplaced(ledger: &Ledger, address: IpAddr) -> String {
         (why.not_linux, "NotLinux"),
         (why.selector_mismatch, "SelectorMismatch"),
         (why.drained, "Drained"),
+        (why.excluded, "Excluded"),
         (why.at_capacity, "AtCapacity"),
         (why.eligible, "NotOnRing"),
     ];

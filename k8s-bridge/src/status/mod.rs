@@ -7,6 +7,7 @@
 //! | `shape` | declares the `status` of the three kinds, field by field |
 //! | `pool`, `egress` | make `spec` and `status` from rows |
 //! | `realised` | makes the `status` of an Egress from what agents have realised |
+//! | `selected_pods` | adds the number of its Pods to the `status` of an Egress |
 //! | `reservation` | makes the `status` of a Reservation from the rows of a StatefulSet |
 //! | `completion` | completes a `status` with what only the object knows, and says whether it needs a write |
 //! | `awaited` | says who waits for what a new `status` shows |
@@ -24,6 +25,7 @@ mod listed_address;
 mod pool;
 mod realised;
 mod reservation;
+mod selected_pods;
 mod shape;
 mod size;
 
@@ -48,6 +50,7 @@ pub use reservation::{
     ReservationStatus, ReservedBlock, RetainedOrdinals, ShownRevision, Times, cut_message, reservation_status,
     shows_reservation,
 };
+pub use selected_pods::{lacks_only_pruned_count, pruned_count, put_selected_pods};
 pub use shape::{
     Condition, EgressAddress, EgressStatus, ExternalIpPoolStatus, Holdfast, IpAddressState, IpPoolStatus, Owner,
     PodOwner, StatefulSetOwner, Usage, time_of,

@@ -30,6 +30,8 @@ pub enum Realised {
     Pending(String),
     /// Somebody has to look after it.
     Blocked(String),
+    /// This Node hosts it, but traffic does not pass, for this reason.
+    Impaired(Name, String),
 }
 
 /// What is realised of each address of one Egress.
@@ -45,12 +47,18 @@ pub fn realised_status(
 ) -> EgressStatus {
     let is_static = row.items.iter().all(|item| item.pool.is_none());
     let (mut shown, mut why) = (Vec::new(), Vec::new());
+    let mut impaired = 0;
     for ip in row.items.iter().filter_map(|item| if is_static { item.asked } else { item.granted() }) {
         let mut node = Name::default();
         match realised.get(&ip).map(|it| &it.state) {
             Some(Realised::On(carrier)) => node = Name::clone(carrier),
             Some(Realised::Pending(text)) => why.push(format!("{ip} is not carried yet: {text}")),
             Some(Realised::Blocked(text)) => why.push(format!("{ip} is not carried: {text}")),
+            Some(Realised::Impaired(host, text)) => {
+                node = Name::clone(host);
+                impaired += 1;
+                why.push(format!("{ip} is on Node {host}, but traffic does not pass: {text}"));
+            }
             // The gateway may be a moment behind the ledger.
             _ if is_static || ledger.tables().placements().contains_key(&ip) => {
                 why.push(format!("{ip} is not carried yet: no agent has confirmed it"));
@@ -68,7 +76,7 @@ pub fn realised_status(
         let message = format!("carried by Node{} {}", if total == 1 { "" } else { "s" }, nodes.join(", "));
         Condition::new(ConditionType::IPAssigned, true, at, ConditionReason::ASSIGNED, message)
     } else {
-        let message = counted(carried.len(), total, why.into_iter());
+        let message = counted(carried.len() - impaired, total, why.into_iter());
         Condition::new(ConditionType::IPAssigned, false, at, ConditionReason::ASSIGNMENT_ERROR, message)
     };
     let (egress_node, egress_ip) = carried.first().map(|it| (it.node.clone(), it.ip.to_string())).unwrap_or_default();

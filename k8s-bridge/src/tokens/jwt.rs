@@ -49,6 +49,12 @@ enum Audience {
 struct Bound {
     namespace: String,
     node: Node,
+    pod: Option<Pod>,
+}
+
+#[derive(Deserialize)]
+struct Pod {
+    uid: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -77,13 +83,19 @@ impl<'a> Jwt<'a> {
 
     /// Its user, with the groups into which the API server puts every ServiceAccount.
     pub fn user(&self) -> TokenUser {
-        let Bound { namespace, node } = &self.claims.bound;
+        let Bound { namespace, node, pod } = &self.claims.bound;
         let groups = vec![
             "system:serviceaccounts".to_owned(),
             format!("system:serviceaccounts:{namespace}"),
             "system:authenticated".to_owned(),
         ];
-        TokenUser { name: self.claims.sub.clone(), groups, node: Some(node.name.clone()), node_uid: node.uid.clone() }
+        TokenUser {
+            name: self.claims.sub.clone(),
+            groups,
+            node: Some(node.name.clone()),
+            node_uid: node.uid.clone(),
+            pod_uid: pod.as_ref().and_then(|pod| pod.uid.clone()),
+        }
     }
 
     /// Why it does not count here at this time, whoever has signed it.

@@ -181,7 +181,7 @@ mod tests {
             let now = Timestamp::now().as_second();
             let mut claims = json!({
                 "iss": ISSUER, "sub": AGENT, "aud": [crate::tokens::AUDIENCE], "exp": now + 3_600, "nbf": now,
-                "kubernetes.io": {"namespace": "ns", "node": {"name": "n1", "uid": "u1"}},
+                "kubernetes.io": {"namespace": "ns", "node": {"name": "n1", "uid": "u1"}, "pod": {"uid": "p1"}},
             });
             claims[field] = value;
             let header = json!({"alg": "ES256", "kid": self.id});
@@ -238,6 +238,7 @@ mod tests {
             groups: groups.map(str::to_owned).to_vec(),
             node: Some("n1".to_owned()),
             node_uid: Some("u1".to_owned()),
+            pod_uid: Some("p1".to_owned()),
         })
     }
 

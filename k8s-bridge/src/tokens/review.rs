@@ -20,6 +20,7 @@ use crate::requests::answered;
 /// What the API server adds to the user of a token that was made for a Pod.
 const NODE: &str = "authentication.kubernetes.io/node-name";
 const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
+const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 
 /// After this long the API server is asked again. A token may have been revoked.
 const ASKED_AGAIN: Duration = Duration::from_mins(10);
@@ -97,9 +98,10 @@ impl Tokens {
         }
         let user = status.user.unwrap_or_default();
         let mut extra = user.extra.unwrap_or_default();
-        let [node, node_uid] = [NODE, NODE_UID].map(|key| extra.remove(key).and_then(|mut values| values.pop()));
+        let [node, node_uid, pod_uid] =
+            [NODE, NODE_UID, POD_UID].map(|key| extra.remove(key).and_then(|mut values| values.pop()));
         let name = user.username.filter(|name| !name.is_empty()).ok_or("the API server names no user")?;
-        Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node, node_uid }))
+        Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node, node_uid, pod_uid }))
     }
 
     fn remember(&self, token: &str, known: Known) {
@@ -202,13 +204,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_answer_names_the_node_and_its_uid() {
+    async fn the_answer_names_the_node_and_the_uids_of_node_and_pod() {
         let server = Arc::new(Server::default());
         let mut status = alice(AUDIENCE);
-        status["user"]["extra"] = json!({NODE: ["n1"], NODE_UID: ["u1"]});
+        status["user"]["extra"] = json!({NODE: ["n1"], NODE_UID: ["u1"], POD_UID: ["p1"]});
         server.say(Some(status));
         let user = server.tokens().user(&token(3_600)).await.expect("an answer").expect("a user");
         assert_eq!((user.node.as_deref(), user.node_uid.as_deref()), (Some("n1"), Some("u1")));
+        assert_eq!(user.pod_uid.as_deref(), Some("p1"));
     }
 
     #[tokio::test]

@@ -14,4 +14,6 @@ pub struct TokenUser {
     pub node: Option<String>,
     /// The UID of that Node, if the Node existed when the token was made.
     pub node_uid: Option<String>,
+    /// The UID of the Pod that the token was made for, if it was made for one.
+    pub pod_uid: Option<String>,
 }

@@ -12,6 +12,7 @@
 //! | `holdfast.dev/strict-cool-down` | IPPool, ExternalIPPool | `true` or `false` (default) | `true` |
 //! | `holdfast.dev/namespaces` | IPPool | a label selector, as kubectl takes it | as last accepted |
 //! | `holdfast.dev/quota` | IPPool | 0..=4294967295 | as last accepted |
+//! | `holdfast.dev/static-node` | Egress | the name of a Node | no Node |
 //! | `node.antrea.io/max-egress-ips` | Node | an integer | the default capacity |
 //!
 //! An annotation that cannot be read must not keep the rest of its object from counting. Its author is warned, and the
@@ -60,6 +61,8 @@ pub const STRICT: &str = "holdfast.dev/strict-cool-down";
 pub const NAMESPACES: &str = "holdfast.dev/namespaces";
 /// How many addresses of a pool each Namespace may hold.
 pub const QUOTA: &str = "holdfast.dev/quota";
+/// The only Node that may host a static Egress IP.
+pub const STATIC_NODE: &str = "holdfast.dev/static-node";
 /// Lets a pool be deleted that is in use. Only the policies of `deploy/policies` read it.
 pub const DELETE_IN_USE: &str = "holdfast.dev/delete-in-use";
 /// The pools that StatefulSets of a Namespace may name. Only the policies of `deploy/policies` read it.
@@ -91,7 +94,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every annotation that is read, where it counts, and the same in words. Fixed addresses count on Pods only for
 /// Antrea's agents, so that nobody is warned of them in mode `antrea`.
-const READ: [(&str, &[Site], &str); 13] = [
+const READ: [(&str, &[Site], &str); 14] = [
     (
         POOLS,
         &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
@@ -107,6 +110,7 @@ const READ: [(&str, &[Site], &str); 13] = [
     (STRICT, POOL_KINDS, "IPPools and ExternalIPPools"),
     (NAMESPACES, &[Site::Object(Kind::IpPool)], "IPPools"),
     (QUOTA, &[Site::Object(Kind::IpPool)], "IPPools"),
+    (STATIC_NODE, &[Site::Object(Kind::Egress)], "Egresses"),
     (DELETE_IN_USE, POOL_KINDS, "IPPools and ExternalIPPools"),
     (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
 ];

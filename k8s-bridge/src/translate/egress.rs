@@ -8,6 +8,7 @@ use holdfast_statemachine::command::{EgressItem, PutEgress, Selector};
 use holdfast_statemachine::row::EgressItemRow;
 use holdfast_statemachine::{Name, Tables, address};
 
+use super::annotations;
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
@@ -28,6 +29,7 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
     let plural = !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty();
     let items = if plural { plural_items(spec, diagnostics) } else { singular_items(spec, diagnostics) };
     selectors(&spec.applied_to, diagnostics);
+    check_static_node(egress, &items, diagnostics);
     let rest = OpaqueFields { applied_to: spec.applied_to.clone(), bandwidth: spec.bandwidth.clone() }.to_text();
     if rest.len() > PutEgress::REST_MAX {
         let allowed = format!("appliedTo and bandwidth together are at most {} bytes of JSON", PutEgress::REST_MAX);
@@ -40,6 +42,19 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
         plural,
         items,
         rest,
+    }
+}
+
+/// The ledger does not store this annotation: the Egress gateway reads it from the watch.
+fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Diagnostics) {
+    let Some(node) = egress.metadata.annotations.get(annotations::STATIC_NODE) else { return };
+    let field = annotations::field("metadata", annotations::STATIC_NODE);
+    if items.iter().any(|item| item.pool.is_some()) {
+        let text = format!("{field} does nothing here: it counts on Egresses without an ExternalIPPool");
+        diagnostics.warn(EventReason::AnnotationIgnored, text);
+    } else if !annotations::is_object_name(node) {
+        let text = format!("{field}: {node:?} is not allowed: the name of a Node; no Node may host the Egress IP");
+        diagnostics.warn(EventReason::AnnotationMalformed, text);
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Caller {
     pub node: Option<String>,
     /// The UID of that Node, if a token names it. A certificate names none.
     pub node_uid: Option<String>,
+    /// The UID of the caller's Pod, if a token names it.
+    pub pod_uid: Option<String>,
     /// Where the call comes from.
     pub address: Option<SocketAddr>,
 }
@@ -40,6 +42,7 @@ impl Caller {
             role: Role::Admin,
             node: None,
             node_uid: None,
+            pod_uid: None,
             address,
         })
     }

@@ -40,12 +40,13 @@ struct Proved {
     role: Option<Role>,
     node: Option<String>,
     node_uid: Option<String>,
+    pod_uid: Option<String>,
 }
 
 impl Proved {
     fn of(user: TokenUser, role: Option<Role>) -> Proved {
-        let TokenUser { name, groups, node, node_uid } = user;
-        Proved { identity: Identity { user: name, groups }, role, node, node_uid }
+        let TokenUser { name, groups, node, node_uid, pod_uid } = user;
+        Proved { identity: Identity { user: name, groups }, role, node, node_uid, pod_uid }
     }
 }
 
@@ -70,11 +71,11 @@ impl Guard {
             return Ok(None);
         }
         let is_replica = shown.certificate.as_ref().is_some_and(|identity| identity.is_in(&self.replicas));
-        let Proved { identity, role: bound, node, node_uid } = match shown.certificate {
+        let Proved { identity, role: bound, node, node_uid, pod_uid } = match shown.certificate {
             Some(identity) => {
                 let node = identity.user.strip_prefix(NODE).map(str::to_owned);
                 let role = self.role(&identity);
-                Proved { identity, role, node, node_uid: None }
+                Proved { identity, role, node, node_uid: None, pod_uid: None }
             }
             // A Kubernetes API may put its users into groups of any name.
             None if needed == Needs::Replica => return Err(Status::unauthenticated("a replica shows a certificate")),
@@ -100,7 +101,7 @@ impl Guard {
                 "{user} has no role, and neither have the groups [{groups}]"
             )));
         };
-        let caller = Caller { user: Some(user), role, node, node_uid, address: shown.address };
+        let caller = Caller { user: Some(user), role, node, node_uid, pod_uid, address: shown.address };
         caller.must_be(needed, path)?;
         Ok(Some(caller))
     }

@@ -55,7 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
     });
     let pod = (name("pod", 5), name("ns", 2), name("node", 2), vec(address(), 0..3), any::<bool>(), 0..3_i64);
     let pod = (pod, labels(2)).prop_map(|((uid, namespace, node, addresses, is_terminating, created), labels)| {
-        Step::Pod(RunningPod { uid, namespace, node, addresses, is_terminating, created }, labels)
+        Step::Pod(RunningPod { name: uid.clone(), uid, namespace, node, addresses, is_terminating, created }, labels)
     });
     prop_oneof![
         2 => egress.boxed(),
@@ -124,6 +124,30 @@ impl Model {
         named.collect()
     }
 
+    /// The unfinished Pods that an Egress selects, each with that Egress.
+    fn selected(&self) -> impl Iterator<Item = (&RunningPod, Name)> {
+        let pods = self.pods.iter().filter(|(uid, _)| self.existing.contains(*uid));
+        pods.filter_map(|(uid, (pod, _))| {
+            Some((pod, self.selecting(uid, true)?.into_iter().chain(self.selecting(uid, false)?).next()?))
+        })
+    }
+
+    fn awaited(&self) -> BTreeSet<Name> {
+        let has_address =
+            |pod: &RunningPod| !pod.addresses.is_empty() || self.attached.values().any(|to| *to == pod.uid);
+        let awaited = self.selected().filter(|(pod, _)| !pod.is_terminating && !has_address(pod));
+        awaited.map(|(pod, _)| pod.node.clone()).collect()
+    }
+
+    fn counts(&self) -> BTreeMap<Name, u32> {
+        let with_rules = self.egresses.iter().filter(|(_, rules)| !rules.is_empty());
+        let mut counts: BTreeMap<Name, u32> = with_rules.map(|(name, _)| (name.clone(), 0)).collect();
+        for (_, egress) in self.selected() {
+            *counts.entry(egress).or_default() += 1;
+        }
+        counts
+    }
+
     fn overlaps(&self) -> Overlaps {
         let mut overlaps = Overlaps::new();
         for egresses in self.pods.keys().filter_map(|uid| self.selecting(uid, true)) {
@@ -140,6 +164,7 @@ proptest! {
     fn the_changes_add_up_to_a_naive_computation(batches in vec(vec(step(), 1..4), 1..40)) {
         let (mut selection, mut model) = (Selection::default(), Model::default());
         let (mut sum, mut overlaps) = (BTreeMap::<IpAddr, PodAddress>::new(), None);
+        let (mut awaited, mut counts) = (BTreeSet::new(), BTreeMap::new());
         for batch in batches {
             for step in batch {
                 model.apply(step.clone());
@@ -156,11 +181,27 @@ proptest! {
                 prop_assert_ne!(sum.remove(&address), now.clone());
                 sum.extend(now.map(|now| (address, now)));
             }
+            for (node, awaits) in selection.take_awaited() {
+                let is_news = if awaits { awaited.insert(node) } else { awaited.remove(&node) };
+                prop_assert!(is_news);
+            }
+            for (egress, count) in selection.take_selected() {
+                counts.remove(&egress);
+                counts.extend(count.map(|count| (egress, count)));
+            }
+            prop_assert_eq!(awaited.clone(), model.awaited());
+            prop_assert_eq!(counts.clone(), model.counts());
+            for (uid, (pod, _)) in &model.pods {
+                let explained = selection.explain(&pod.namespace, &pod.name, &BTreeSet::new());
+                let egress = model.selected().find(|(it, _)| it.uid == *uid).map(|(_, egress)| egress);
+                prop_assert_eq!(explained.map(|it| it.egress), model.existing.contains(uid).then_some(egress));
+            }
             overlaps = selection.take_overlaps().or(overlaps);
             prop_assert_eq!(sum.clone(), model.named());
             prop_assert_eq!(overlaps.clone(), Some(model.overlaps()));
         }
         let whole: Vec<_> = sum.into_iter().map(|(address, pod)| (address, Some(pod))).collect();
         prop_assert_eq!(selection.whole(), whole);
+        prop_assert_eq!(selection.whole_awaited(), awaited.into_iter().map(|node| (node, true)).collect::<Vec<_>>());
     }
 }

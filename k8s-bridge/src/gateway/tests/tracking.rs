@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::gateway::{Findings, GatewayView, Source, Tracker, Update, bandwidth};
+use crate::gateway::{Findings, GatewayView, NotListed, Source, Tracker, Update, bandwidth};
 use crate::in_memory::{Api, InMemory};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
@@ -26,6 +26,7 @@ struct Fixture {
     view: Arc<GatewayView>,
     updates: UnboundedReceiver<Update>,
     source: Option<Source>,
+    findings: Arc<Findings>,
     sightings: UnboundedSender<WatchEvent>,
 }
 
@@ -33,7 +34,9 @@ impl Fixture {
     fn new() -> Fixture {
         let view = Arc::<GatewayView>::default();
         let (updates, sightings) = (view.subscribe(), unbounded_channel().0);
-        let mut fixture = Fixture { api: Api::new(), ledger: InMemory::new(), view, updates, source: None, sightings };
+        let api = Api::new();
+        let findings = findings(&api);
+        let mut fixture = Fixture { api, ledger: InMemory::new(), view, updates, source: None, findings, sightings };
         fixture.begin_session();
         fixture
     }
@@ -42,8 +45,8 @@ impl Fixture {
     fn begin_session(&mut self) {
         self.source = None;
         let source = self.source.insert(Source::new(self.view.clone()));
-        let findings = Findings::new(Arc::new(Objects::new(self.api.client())), Arc::default());
-        let tracker = Tracker::new(TermLedger::new(self.ledger.clone(), 1, "c"), source, Arc::new(findings));
+        self.findings = findings(&self.api);
+        let tracker = Tracker::new(TermLedger::new(self.ledger.clone(), 1, "c"), source, self.findings.clone());
         let (sender, receiver) = unbounded_channel();
         tokio::spawn(tracker.run(self.api.client(), receiver));
         self.sightings = sender;
@@ -78,9 +81,20 @@ impl Fixture {
                 Some(pod) => format!("{address} {} {}", pod.uid, pod.egress.as_deref().unwrap_or("unselected")),
                 None => format!("{address} ended"),
             }));
+            told.extend(update.awaited.into_iter().map(|(node, awaits)| format!("{node} awaits {awaits}")));
         }
         told.join(", ")
     }
+
+    /// Explains a Pod of the Namespace `db`, once the tracker rests.
+    async fn why(&mut self, name: &str) -> String {
+        self.told().await;
+        self.view.explain_pod("db", name).await.expect("Pods are listed").expect("it is there").why
+    }
+}
+
+fn findings(api: &Api) -> Arc<Findings> {
+    Arc::new(Findings::new(Arc::new(Objects::new(api.client())), Arc::default()))
 }
 
 fn pod(uid: &str, addresses: &[&str]) -> Value {
@@ -164,11 +178,11 @@ async fn an_attached_address_is_named_from_when_its_pod_is_seen_until_it_is_deta
     fixture.ledger.attach("a", "a", "eth0");
     fixture.show::<Pods>(pod("b", &[]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
-    assert_eq!(fixture.told().await, "whole");
+    assert_eq!(fixture.told().await, "whole, n awaits true");
     fixture.show::<Pods>(pod("a", &[]));
     assert_eq!(fixture.told().await, "10.0.0.2 a out");
     fixture.ledger.attach("b", "b", "eth0");
-    assert_eq!(fixture.told().await, "10.0.0.3 b out");
+    assert_eq!(fixture.told().await, "10.0.0.3 b out, n awaits false");
     fixture.send(WatchEvent::Gone { key: Key::pod(&"db".into(), &"a".into()), uid: "a".into() });
     assert_eq!(fixture.next().await, None);
     let id = AttachmentId { node: "n".into(), container: "a".into(), interface: "eth0".into() };
@@ -200,9 +214,139 @@ async fn the_cluster_is_sent_when_it_changes_even_if_service_cidrs_cannot_be_lis
     assert_eq!(fixture.next().await, None);
     for (cordoned, message, leaving) in [(true, "", true), (false, "", false), (false, "node is shutting down", true)] {
         fixture.show::<Nodes>(node(cordoned, message));
-        assert_eq!(cluster(fixture.next().await).nodes["n"].leaving, leaving);
+        let nodes = cluster(fixture.next().await).nodes;
+        assert_eq!((nodes["n"].cordoned, nodes["n"].leaving), (cordoned, leaving));
     }
     tokio::time::sleep(Duration::from_mins(5)).await;
-    assert_eq!(format!("{:?}", cluster(fixture.next().await).networks), "[10.0.0.0/24, 10.96.0.0/12]");
+    let last = cluster(fixture.next().await);
+    assert_eq!(format!("{:?} {:?}", last.networks, last.services), "[10.0.0.0/24, 10.96.0.0/12] [10.96.0.0/12]");
     assert_eq!(fixture.next().await, None, "a list that fails takes nothing away");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_awaits_a_selected_pod_until_it_has_an_address_or_ends() {
+    let mut fixture = Fixture::new();
+    fixture.show::<Egresses>(egress(&json!({"namespaceSelector": {"matchLabels": {"team": "a"}}})));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    let [mut unscheduled, mut deleted, mut failed] = [(); 3].map(|()| pod("a", &[]));
+    unscheduled["spec"] = json!({});
+    deleted["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+    failed["status"]["phase"] = "Failed".into();
+    fixture.show::<Pods>(unscheduled);
+    assert_eq!(fixture.told().await, "whole");
+    for (end, expected) in [(deleted, ""), (failed, ""), (pod("a", &["10.0.0.2"]), "10.0.0.2 a out, ")] {
+        fixture.show::<Pods>(pod("a", &[]));
+        assert_eq!(fixture.told().await, "n awaits true");
+        fixture.show::<Pods>(end);
+        assert_eq!(fixture.told().await, format!("{expected}n awaits false"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_static_node_of_an_egress_is_sent_even_if_it_is_no_name() {
+    let mut fixture = Fixture::new();
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    assert_eq!(fixture.told().await, "whole");
+    for value in ["n", "Not a name"] {
+        let mut out = egress(&json!({}));
+        out["metadata"]["annotations"] = json!({"holdfast.dev/static-node": value});
+        fixture.show::<Egresses>(out.clone());
+        assert_eq!(fixture.next().await.and_then(|it| it.cluster).expect("is sent").static_nodes["out"], value);
+        fixture.show::<Egresses>(out);
+        assert_eq!(fixture.next().await, None);
+    }
+    fixture.send(WatchEvent::Gone { key: Key::cluster(Kind::Egress, "out".into()), uid: "egress-1".into() });
+    assert!(fixture.next().await.and_then(|it| it.cluster).expect("is sent").static_nodes.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_network_pod_runs_until_its_deletion_or_the_end_of_the_session() {
+    let mut fixture = Fixture::new();
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(|uid| pod(uid, &[]));
+    for pod in [&mut a, &mut b, &mut c] {
+        pod["spec"]["hostNetwork"] = true.into();
+        fixture.show::<Pods>(pod.clone());
+    }
+    fixture.show::<Pods>(pod("d", &[]));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    assert!(fixture.why("a").await.contains("hostNetwork"));
+    let running = |fixture: &Fixture| ["a", "b", "c", "d"].map(|uid| fixture.view.runs_on_host(uid));
+    assert_eq!(running(&fixture), [true, true, true, false]);
+    a["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+    fixture.show::<Pods>(a);
+    fixture.send(WatchEvent::Gone { key: Key::pod(&"db".into(), &"b".into()), uid: "b".into() });
+    // A graceful Node shutdown fails Pods, and does not delete them.
+    c["status"]["phase"] = "Failed".into();
+    fixture.show::<Pods>(c.clone());
+    fixture.told().await;
+    assert_eq!(running(&fixture), [false, false, true, false]);
+    assert_eq!(fixture.view.explain_pod("db", "c").await, Ok(None));
+    fixture.source = None;
+    fixture.show::<Pods>(c);
+    fixture.told().await;
+    assert_eq!(running(&fixture), [false; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn queries_count_pods_at_once_and_the_status_with_a_rate_limit() {
+    let mut fixture = Fixture::new();
+    let out = "out".into();
+    let counts =
+        |fixture: &Fixture| (fixture.view.selected_pods().get("out").copied(), fixture.findings.selected(&out));
+    fixture.show::<Egresses>(egress(&json!({"podSelector": {}})));
+    fixture.told().await;
+    assert_eq!(counts(&fixture), (None, None));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    fixture.told().await;
+    assert_eq!(counts(&fixture), (Some(0), Some(0)));
+    fixture.show::<Pods>(pod("a", &[]));
+    fixture.told().await;
+    assert_eq!(counts(&fixture), (Some(1), Some(0)));
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(counts(&fixture), (Some(1), Some(1)));
+    fixture.show::<Egresses>(egress(&json!({})));
+    fixture.told().await;
+    assert_eq!(counts(&fixture).0, Some(0), "without a selector it selects nobody");
+    fixture.source = None;
+    assert!(fixture.view.selected_pods().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_is_explained_while_the_pods_are_listed() {
+    let mut fixture = Fixture::new();
+    fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
+    assert_eq!(fixture.view.explain_pod("db", "a").await, Err(NotListed));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    assert_eq!(fixture.why("a").await, "There is no Egress.");
+    assert_eq!(fixture.view.explain_pod("other", "a").await, Ok(None));
+    let named = |name: &str, applied_to: Value| {
+        let mut it = egress(&applied_to);
+        (it["metadata"]["name"], it["metadata"]["uid"]) = (name.into(), name.into());
+        it
+    };
+    let db = json!({"matchLabels": {"app": "db"}});
+    let teams = json!({"matchExpressions": [{"key": "team", "operator": "In", "values": ["b", "c"]}]});
+    fixture.show::<Egresses>(named("empty", json!({})));
+    fixture.show::<Egresses>(named("far", json!({"podSelector": db, "namespaceSelector": teams})));
+    fixture.show::<Egresses>(named("near", json!({"podSelector": db, "namespaceSelector": {}})));
+    let expected = "No Egress selects it: it has the labels app=web, and its Namespace db has the labels team=a. \
+        Egress near: podSelector \"app=db\" does not match the Pod; Egress far: podSelector \"app=db\" does not match \
+        the Pod, and namespaceSelector \"team in (b,c)\" does not match the Namespace; Egress empty has no valid selector.";
+    assert_eq!(fixture.why("a").await, expected);
+    for name in ["x", "y", "z"] {
+        fixture.show::<Egresses>(named(name, json!({"podSelector": db})));
+    }
+    assert!(fixture.why("a").await.ends_with("does not match the Namespace; and 1 more."));
+    let old = fixture.show::<Egresses>(named("old", json!({"podSelector": {}})));
+    assert!(fixture.why("a").await.starts_with("Egress old selects it, but the ledger has not accepted"));
+    fixture.ledger.apply(old);
+    assert_eq!(fixture.why("a").await, "Egress old selects it.");
+    fixture.ledger.apply(fixture.show::<Egresses>(named("young", json!({"podSelector": {}}))));
+    assert_eq!(fixture.why("a").await, "Egress old selects it. The younger Egress young matches too, and loses.");
+    let view = fixture.view.clone();
+    let found = tokio::spawn(async move { view.explain_pod("db", "a").await }).await.expect("does not panic");
+    let found = found.expect("Pods are listed").expect("it is there");
+    assert_eq!(format!("{} {:?} {:?}", found.node, found.addresses, found.egress), r#"n [10.0.0.2] Some("old")"#);
+    fixture.source = None;
+    assert_eq!(fixture.view.explain_pod("db", "a").await, Err(NotListed));
 }

@@ -55,6 +55,10 @@ async fn the_status_follows_what_is_published() {
         (on("former"), "former IPAssigned True carried by Node former"),
         (Realised::Pending("it moves".into()), "IPAssigned False 1.1.1.2 is not carried yet: it moves"),
         (Realised::Blocked("a host answers".into()), "IPAssigned False 1.1.1.2 is not carried: a host answers"),
+        (
+            Realised::Impaired("n".into(), "the tunnel is down".into()),
+            "n IPAssigned False 1.1.1.2 is on Node n, but traffic does not pass: the tunnel is down",
+        ),
         (on("n"), "n IPAssigned True carried by Node n"),
     ] {
         publish(&fixture, 1, state);
@@ -109,6 +113,40 @@ async fn a_former_leader_leaves_the_status_of_a_later_term_alone() {
     let newer = fixture.api.put(WEB, |web| web["status"]["holdfast"]["term"] = 2.into());
     publish(&fixture, 1, Realised::Unplaced);
     assert_eq!(at_rest(&fixture).await, newer);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_number_of_pods_outlasts_a_change_of_the_leader() {
+    let mut fixture = placed();
+    let findings = fixture.start_with_gateway(1);
+    publish(&fixture, 1, on("n"));
+    assert_eq!(at_rest(&fixture).await["status"].get("selectedPods"), None);
+    findings.put_selected(BTreeMap::new());
+    assert_eq!(at_rest(&fixture).await["status"]["selectedPods"], 0);
+    findings.put_selected([("web".into(), 3)].into());
+    assert_eq!(at_rest(&fixture).await["status"]["selectedPods"], 3);
+    fixture.start_with_gateway(2);
+    fixture.show(WEB);
+    publish(&fixture, 2, on("other"));
+    let web = at_rest(&fixture).await;
+    assert_eq!([&web["status"]["egressNode"], &web["status"]["selectedPods"]], [&json!("other"), &json!(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_number_of_pods_that_an_older_crd_prunes_is_written_once() {
+    let mut fixture = placed();
+    fixture.api.prune(Some("selectedPods"));
+    let findings = fixture.start_with_gateway(1);
+    findings.put_selected([("web".into(), 3)].into());
+    publish(&fixture, 1, on("n"));
+    let before = at_rest(&fixture).await;
+    assert_eq!((&before["status"]["egressNode"], before["status"].get("selectedPods")), (&json!("n"), None));
+    fixture.show(WEB);
+    assert_eq!(at_rest(&fixture).await, before);
+    assert_eq!(fixture.rest().await.repairs, 0);
+    fixture.api.prune(None);
+    findings.put_selected([("web".into(), 4)].into());
+    assert_eq!(at_rest(&fixture).await["status"]["selectedPods"], 4);
 }
 
 #[tokio::test]

@@ -90,3 +90,21 @@ fn each_wrong_form_is_refused_by_field() {
         assert!(found[0].starts_with(expected), "{spec}: {}\n  should begin with {expected}", found[0]);
     }
 }
+
+#[test]
+fn a_static_node_needs_a_name_and_an_egress_without_a_pool() {
+    let warned = |node: &str, spec: &str| {
+        let metadata = format!("{{name: e, annotations: {{holdfast.dev/static-node: '{node}'}}}}");
+        warnings(&egress_of(spec).replace("{name: e}", &metadata)).join("\n")
+    };
+    let field = "Egress e: metadata.annotations[holdfast.dev/static-node]";
+    assert_eq!(warned("node-1", "egressIP: 1.1.1.1"), "");
+    assert_eq!(
+        warned("a,b", "egressIP: 1.1.1.1"),
+        format!("{field}: \"a,b\" is not allowed: the name of a Node; no Node may host the Egress IP")
+    );
+    assert_eq!(
+        warned("node-1", "externalIPPool: p"),
+        format!("{field} does nothing here: it counts on Egresses without an ExternalIPPool")
+    );
+}

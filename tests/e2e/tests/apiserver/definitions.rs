@@ -330,7 +330,7 @@ async fn the_api_server_accepts_an_exported_status_whole() {
     };
     assert_eq!(columns("ipp").0, "NAME TOTAL USED AGE FREE LARGEST-FREE-RUN READY");
     assert_eq!(columns("eip").0, "NAME TOTAL USED AGE FREE LARGEST-FREE-RUN READY");
-    assert_eq!(columns("eg").0, "NAME EGRESSIP AGE NODE READY");
+    assert_eq!(columns("eg").0, "NAME EGRESSIP AGE NODE READY PODS");
     assert_eq!(columns("eip").1[..2], ["exported-anywhere", "8"]);
     for item in items {
         let name = format!("exported-{}", item["metadata"]["name"].as_str().expect("a name"));

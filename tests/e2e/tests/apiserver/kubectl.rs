@@ -57,7 +57,9 @@ async fn tables_show_what_is_free_and_whether_all_is_well() {
     let [always, wide] = columns(&harness, "egresses", "web").await;
     let cells = |address: &str, node: &str, ready: &str| {
         let named = |(head, cell): (&'static str, &str)| (head, json!(cell));
-        row(&[("Name", "web"), ("EgressIP", address), ("Node", node), ("Ready", ready)].map(named))
+        let texts = [("Name", "web"), ("EgressIP", address), ("Node", node), ("Ready", ready)].map(named);
+        // Only the Egress gateway counts Pods.
+        row(&[&texts[..], &[("Pods", Value::Null)]].concat())
     };
     assert_eq!(always, cells("", "", "False"));
     assert_eq!(wide, row(&[("EgressIPs", Value::Null), ("Message", why["message"].clone())]));

@@ -1,0 +1,97 @@
+//! Counts the selected Pods of each Egress, and those of each Node that have no address yet.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use holdfast_statemachine::Name;
+
+/// An unfinished Pod that an Egress selects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SelectedPod {
+    /// The Egress that applies to it.
+    pub egress: Name,
+    /// Its Node, while it is about to get its first address.
+    pub awaited_on: Option<Name>,
+}
+
+/// The counts, and which of them may have changed. A Pod that no Egress selects has no entry.
+#[derive(Debug, Default)]
+pub struct PodCounts {
+    /// By UID.
+    pods: HashMap<Name, SelectedPod>,
+    by_egress: Counter,
+    by_node: Counter,
+    /// The sum of all changes of awaiting Nodes that were taken.
+    awaiting: BTreeSet<Name>,
+}
+
+impl PodCounts {
+    /// Replaces what a Pod adds to the counts.
+    pub fn put(&mut self, uid: &Name, now: Option<SelectedPod>) {
+        if self.pods.get(uid) == now.as_ref() {
+            return;
+        }
+        if let Some(former) = self.pods.remove(uid) {
+            self.count(&former, -1);
+        }
+        if let Some(now) = now {
+            self.count(&now, 1);
+            self.pods.insert(uid.clone(), now);
+        }
+    }
+
+    /// Makes an Egress part of the next [`PodCounts::take_selected`].
+    pub fn touch_egress(&mut self, name: &Name) {
+        self.by_egress.dirty.insert(name.clone());
+    }
+
+    /// The Egresses whose count may have changed since the last call.
+    pub fn take_selected(&mut self) -> BTreeMap<Name, u32> {
+        self.by_egress.take()
+    }
+
+    /// The Nodes that have begun or ceased to await a Pod since the last call.
+    pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
+        let nodes = self.by_node.take().into_iter().map(|(node, count)| (node, count > 0));
+        let changed = |(node, awaits): &(Name, bool)| {
+            if *awaits { self.awaiting.insert(node.clone()) } else { self.awaiting.remove(node) }
+        };
+        nodes.filter(changed).collect()
+    }
+
+    /// The sum of all changes of awaiting Nodes that were taken.
+    pub fn whole_awaited(&self) -> Vec<(Name, bool)> {
+        self.awaiting.iter().map(|node| (node.clone(), true)).collect()
+    }
+
+    fn count(&mut self, pod: &SelectedPod, step: i32) {
+        self.by_egress.add(&pod.egress, step);
+        if let Some(node) = &pod.awaited_on {
+            self.by_node.add(node, step);
+        }
+    }
+}
+
+/// A count for each name. Zeros are not stored.
+#[derive(Debug, Default)]
+struct Counter {
+    counts: HashMap<Name, u32>,
+    dirty: BTreeSet<Name>,
+}
+
+impl Counter {
+    fn add(&mut self, name: &Name, step: i32) {
+        let count = self.counts.remove(name).unwrap_or_default().saturating_add_signed(step);
+        if count > 0 {
+            self.counts.insert(name.clone(), count);
+        }
+        self.dirty.insert(name.clone());
+    }
+
+    fn take(&mut self) -> BTreeMap<Name, u32> {
+        let counted = |name: Name| {
+            let count = self.counts.get(&name).copied().unwrap_or_default();
+            (name, count)
+        };
+        std::mem::take(&mut self.dirty).into_iter().map(counted).collect()
+    }
+}

@@ -1,0 +1,32 @@
+//! What the gateway can ask a leader session about Pods.
+
+use std::collections::{BTreeMap, HashSet};
+
+use holdfast_statemachine::Name;
+use tokio::sync::{mpsc, oneshot};
+
+use super::pod_selection::PodSelection;
+
+/// This replica has no list of Pods: it does not lead, or the API server has not answered yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the leader has not listed the Pods yet")]
+pub struct NotListed;
+
+/// A request to the tracker to explain one Pod.
+#[derive(Debug)]
+pub struct ExplainRequest {
+    pub namespace: Name,
+    pub name: Name,
+    pub reply: oneshot::Sender<Option<PodSelection>>,
+}
+
+/// What the tracker of the current leader session shares. It is emptied when that session ends.
+#[derive(Debug, Default)]
+pub struct PodQueries {
+    /// The UIDs of the hostNetwork Pods without a `deletionTimestamp`.
+    pub on_host: HashSet<Name>,
+    /// The number of Pods of each Egress.
+    pub selected: BTreeMap<Name, u32>,
+    /// Where requests go, once the Pods are listed.
+    pub explainer: Option<mpsc::Sender<ExplainRequest>>,
+}
