@@ -90,6 +90,24 @@ fn explain_tells_numbers_and_nodes() {
 }
 
 #[test]
+fn a_destination_is_checked_and_ignored_without_a_gateway() {
+    let dev = Dev::start(&examples());
+    let plain = dev.holdfast(&["explain", "shop/kafka"]).expect(0);
+    let with = dev.holdfast(&["explain", "shop/kafka", "--to", "192.0.2.1"]).expect(0);
+    assert_eq!((plain.out, plain.err.as_str()), (with.out, ""));
+    assert!(with.err.contains("--to 192.0.2.1 is ignored: the Egress gateway is off"), "{}", with.err);
+    dev.holdfast(&["explain", "shop/nobody", "--to", "192.0.2.1"]).expect(1);
+    for (args, said) in [
+        (&["shop/kafka", "--to=example.com"][..], ["--to", "example.com", "an IPv4 or IPv6 address"]),
+        (&["shop/kafka", "--to=192.0.2.1/24"], ["--to", "192.0.2.1/24", "without a prefix length"]),
+        (&["pool", "uplink", "--to=192.0.2.1"], ["--to", "\"pool\"", "only with pod"]),
+    ] {
+        let refused = dev.holdfast(&[&["explain"], args].concat()).expect(2).err;
+        assert!(said.iter().all(|part| refused.contains(part)), "{refused}");
+    }
+}
+
+#[test]
 fn a_node_that_is_off_is_fenced() {
     let dev = Dev::start(&examples());
     assert_eq!(dev.holdfast(&["node", "fence", "worker-3"]).expect(0).out.trim(), "Node worker-3 fenced");

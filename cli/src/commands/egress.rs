@@ -56,6 +56,8 @@ impl ListView for v1::Egress {
 pub struct RealisedEgress {
     egress: v1::Egress,
     realised: Vec<Option<v1::RealisedAddress>>,
+    /// `None` until the leader has listed the Pods, and from a leader that does not count them.
+    selected_pods: Option<u32>,
 }
 
 impl Describable for v1::Egress {
@@ -64,10 +66,12 @@ impl Describable for v1::Egress {
     fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<RealisedEgress> {
         let mut all: HashMap<(String, String), v1::RealisedAddress> =
             description.addresses.into_iter().map(|it| ((it.egress.clone(), it.address.clone()), it)).collect();
+        let counts = description.selected_pods;
         let one = |egress: v1::Egress| {
             let find = |it: &v1::EgressAddress| all.remove(&(egress.name.clone(), it.address.clone()?));
             let realised = egress.addresses.iter().map(find).collect();
-            RealisedEgress { egress, realised }
+            let selected_pods = (!counts.is_empty()).then(|| counts.get(&egress.name).copied().unwrap_or_default());
+            RealisedEgress { egress, realised, selected_pods }
         };
         items.into_iter().map(one).collect()
     }
@@ -81,13 +85,16 @@ impl ToJson for RealisedEgress {
                 value["addresses"][position]["realised"] = json!(Json::of(realised));
             }
         }
+        if let Some(count) = self.selected_pods {
+            value["selectedPods"] = count.into();
+        }
         Json::Joined(value)
     }
 }
 
 impl ListView for RealisedEgress {
     const HEADERS: &'static [&'static str] =
-        &["EGRESS", "IP", "DECIDED", "POOL", "STATE", "REALISED", "SINCE", "PACKETS", "WHY"];
+        &["EGRESS", "IP", "DECIDED", "POOL", "STATE", "REALISED", "SINCE", "PACKETS", "WHY", "PODS"];
     const METER: Option<&'static str> = Some("PACKETS");
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
 
@@ -97,13 +104,14 @@ impl ListView for RealisedEgress {
 
     fn lines(&self) -> Vec<Vec<String>> {
         let mut lines = self.egress.lines();
+        let pods = self.selected_pods.map_or_else(|| UNKNOWN.to_owned(), |count| count.to_string());
         for ((line, decided), realised) in lines.iter_mut().zip(&self.egress.addresses).zip(&self.realised) {
             let v1::RealisedAddress { node, since, packets, why_not, .. } = realised.clone().unwrap_or_default();
             let packets = if node.is_empty() { String::new() } else { packets.to_string() };
             let node = if realised.is_none() && decided.address.is_some() { UNKNOWN.to_owned() } else { node };
             // The ledger's reason is the last cell, and counts unless the gateway has one.
             let why = line.pop().filter(|_| why_not.is_empty()).unwrap_or(why_not);
-            line.extend([node, since, packets, why]);
+            line.extend([node, since, packets, why, pods.clone()]);
         }
         lines
     }
@@ -160,12 +168,39 @@ mod tests {
         let egress = v1::Egress { name: "web".into(), addresses: decided.into(), ..v1::Egress::default() };
         let description = v1::DescribeResponse { addresses: realised.into(), ..v1::DescribeResponse::default() };
         let shown = v1::Egress::join(vec![egress], description).remove(0);
-        let lines: Vec<String> = shown.lines().iter().map(|line| line[1..].join("|")).collect();
+        let lines: Vec<String> = shown.lines().iter().map(|line| line[1..9].join("|")).collect();
         let expected =
             ["::1|a|||b|noon|7|", "::2|a||||noon||a host answers", "::3|||||noon||2 NoAgent", "::4|a|||unknown|||"];
         assert_eq!(lines, expected);
         let value = json!(shown.to_json());
         assert_eq!(value["addresses"][0]["realised"]["packets"], 7);
         assert_eq!(value["addresses"][3].get("realised"), None);
+    }
+
+    fn egress(name: &str) -> v1::Egress {
+        let addresses = vec![v1::EgressAddress { address: Some("::1".into()), ..Default::default() }];
+        v1::Egress { name: name.into(), addresses, ..Default::default() }
+    }
+
+    #[test]
+    fn an_address_with_a_node_shows_why_its_traffic_does_not_pass() {
+        let (name, address, node, why_not) = ("web".into(), "::1".into(), "a".into(), "the tunnel is down".into());
+        let addresses = vec![v1::RealisedAddress { egress: name, address, node, why_not, ..Default::default() }];
+        let shown = v1::Egress::join(vec![egress("web")], v1::DescribeResponse { addresses, ..Default::default() });
+        assert_eq!(shown[0].lines()[0][5..9].join("|"), "a||0|the tunnel is down");
+    }
+
+    #[test]
+    fn pods_are_counted_once_the_leader_has_listed_them() {
+        let shown = |name: &str, counts: &[(&str, u32)]| {
+            let selected_pods = counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
+            let description = v1::DescribeResponse { selected_pods, ..Default::default() };
+            let shown = v1::Egress::join(vec![egress(name)], description).remove(0);
+            format!("{} {}", shown.lines()[0][9], json!(shown.to_json())["selectedPods"])
+        };
+        assert_eq!(RealisedEgress::HEADERS[9], "PODS");
+        assert_eq!(shown("web", &[("web", 3)]), "3 3");
+        assert_eq!(shown("other", &[("web", 3)]), "0 0");
+        assert_eq!(shown("web", &[]), "unknown null");
     }
 }

@@ -53,6 +53,7 @@ fn entrances() -> Vec<(String, Entrance)> {
         line(&["grant", "vm", "--pool", "p", "--address", "ADDRESS"]),
         line(&["grant", "get", "ADDRESS"]),
         line(&["history", "ADDRESS"]),
+        line(&["explain", "shop/web", "--to", "ADDRESS"]),
         line(&["watch", "--address", "ADDRESS"]),
         line(&["pin", "e", "n", "--address", "ADDRESS"]),
         line(&["unpin", "e", "--address", "ADDRESS"]),

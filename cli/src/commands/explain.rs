@@ -1,14 +1,20 @@
 //! `holdfast explain`.
 
+use std::net::IpAddr;
+
 use clap::Args;
 use holdfast_api::{Client, ClientError, v1};
+use serde_json::json;
 
 use super::arguments::{ClientArguments, Reading};
-use super::list_view;
-use super::output::{self, Items};
+use super::names::{Namespaced, address};
+use super::output::{self, Items, Json, ToJson};
 use super::table::Table;
+use super::{gateway, list_view, pod_egress};
 use crate::failure::Failure;
 
+/// The kind of a Pod in the contract.
+const POD: &str = "Pod";
 /// The words for kinds, and the kinds as the contract names them.
 const KINDS: [(&str, &str); 10] = [
     ("address", "Address"),
@@ -17,7 +23,7 @@ const KINDS: [(&str, &str); 10] = [
     ("externalippool", "ExternalIPPool"),
     ("statefulset", "StatefulSet"),
     ("reservation", "StatefulSet"),
-    ("pod", "Pod"),
+    ("pod", POD),
     ("egress", "Egress"),
     ("node", "Node"),
     ("owner", "Owner"),
@@ -29,8 +35,35 @@ pub struct ExplainArgs {
     /// An address, or the name of a pool, StatefulSet, Pod, Egress, Node or owner; a kind before it narrows the search
     #[arg(value_name = "NAME", num_args = 1..=2, required = true)]
     what: Vec<String>,
+    /// For a Pod: explain its traffic to this IP address, which may be exempt from its Egress
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    to: Option<IpAddr>,
     #[command(flatten)]
     reading: Reading,
+}
+
+/// What the ledger says of one thing and, for a Pod, what the Egress gateway says.
+struct Explained {
+    ledger: v1::Explanation,
+    egress: Option<v1::PodEgress>,
+}
+
+impl Explained {
+    fn text(&self, to: Option<IpAddr>) -> String {
+        match &self.egress {
+            Some(egress) => format!("{}\n{}", text(&self.ledger), pod_egress::text(egress, to)),
+            None => text(&self.ledger),
+        }
+    }
+}
+
+impl ToJson for Explained {
+    fn to_json(&self) -> Json {
+        let Some(egress) = &self.egress else { return Json::of(&self.ledger) };
+        let mut value = json!(Json::of(&self.ledger));
+        value["egress"] = json!(Json::of(egress));
+        Json::Joined(value)
+    }
 }
 
 /// Asks for everything that has a name; of one kind, unless `kind` is empty.
@@ -60,15 +93,69 @@ pub fn text(it: &v1::Explanation) -> String {
     text
 }
 
-/// Asks, and prints the answer.
-pub async fn print(arguments: &ClientArguments, what: &str, kind: &str, reading: Reading) -> Result<(), Failure> {
-    let answer = fetch(&arguments.client().await?, what, kind, reading).await?;
-    let header = answer.header.unwrap_or_default();
+/// The Pod about which the gateway is asked. The ledger finds a bare name in every Namespace, but the gateway needs one.
+fn pod_named(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Namespaced> {
+    if !["", POD].contains(&kind) {
+        return None;
+    }
+    if what.contains('/') || found.is_empty() {
+        return what.parse().ok();
+    }
+    let mut pods = found.iter().filter(|it| it.kind == POD);
+    pods.next().filter(|_| pods.next().is_none())?.name.parse().ok()
+}
+
+/// Adds the gateway's answer to the Pod's item. The ledger has none for a Pod whose address is from another IPAM.
+fn join(found: Vec<v1::Explanation>, egress: Option<(Namespaced, v1::PodEgress)>) -> Vec<Explained> {
+    let mut items: Vec<Explained> = found.into_iter().map(|ledger| Explained { ledger, egress: None }).collect();
+    let Some((pod, egress)) = egress else { return items };
+    let (name, egress) = (pod.to_string(), Some(egress));
+    if let Some(item) = items.iter_mut().find(|it| it.ledger.kind == POD && it.ledger.name == name) {
+        item.egress = egress;
+    } else {
+        let text = format!("Pod {name} holds no address of an IPPool");
+        let ledger = v1::Explanation { kind: POD.to_owned(), name, text, ..v1::Explanation::default() };
+        items.push(Explained { ledger, egress });
+    }
+    items
+}
+
+/// Asks, and prints the answer. `to` is the destination of a Pod's traffic.
+pub async fn print(
+    arguments: &ClientArguments,
+    what: &str,
+    kind: &str,
+    to: Option<IpAddr>,
+    reading: Reading,
+) -> Result<(), Failure> {
+    let client = arguments.client().await?;
+    let answer = fetch(&client, what, kind, reading).await;
+    let found = match &answer {
+        Ok(answer) => answer.items.as_slice(),
+        Err(ClientError::NotFound { .. }) => &[],
+        Err(_) => return answer.map(drop).map_err(Failure::from),
+    };
+    let mut egress = None;
+    if let Some(pod) = pod_named(what, kind, found) {
+        let leader = gateway::leader_client(arguments, &client, reading);
+        egress = pod_egress::fetch(&leader, &pod, to).await.map(|egress| (pod, egress));
+    } else if let Some(to) = to {
+        output::remark(format_args!("--to {to} is ignored: {what:?} does not name one Pod; write NAMESPACE/POD"));
+    }
+    let (header, found) = match answer {
+        Ok(answer) => (answer.header, answer.items),
+        // An error has no header, so the smallest read supplies one.
+        Err(_) if egress.is_some() => {
+            (client.get_settings(v1::GetSettingsRequest { read: Some(reading.read()) }).await?.header, Vec::new())
+        }
+        Err(not_found) => return Err(not_found.into()),
+    };
+    let (header, items) = (header.unwrap_or_default(), join(found, egress));
     reading.remark(&header);
     if !arguments.for_people() {
-        return output::value(arguments.output, &Items::new(&header, &answer.items));
+        return output::value(arguments.output, &Items::new(&header, &items));
     }
-    output::say(answer.items.iter().map(text).collect::<Vec<_>>().join("\n\n"))
+    output::say(items.iter().map(|item| item.text(to)).collect::<Vec<_>>().join("\n\n"))
 }
 
 /// Runs the verb.
@@ -81,5 +168,59 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
         }
         what => ("", &what[0]),
     };
-    print(arguments, what, kind, args.reading).await
+    if let Some(to) = args.to.filter(|_| !["", POD].contains(&kind)) {
+        return Err(Failure::Usage(format!(
+            "--to {to} is not allowed with the kind {:?}: only with pod",
+            args.what[0]
+        )));
+    }
+    print(arguments, what, kind, args.to, args.reading).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(items: &[(&str, &str)]) -> Vec<v1::Explanation> {
+        let one = |&(kind, name): &(&str, &str)| {
+            let text = format!("{kind} {name} holds 10.0.0.2");
+            v1::Explanation { kind: kind.into(), name: name.into(), text, ..Default::default() }
+        };
+        items.iter().map(one).collect()
+    }
+
+    fn joined(items: &[(&str, &str)]) -> Vec<Explained> {
+        let paths = vec![v1::EgressPath { egress_node: "b".into(), ..Default::default() }];
+        let egress = v1::PodEgress { node: "a".into(), paths, ..Default::default() };
+        join(found(items), Some(("shop/web".parse().expect("a name"), egress)))
+    }
+
+    #[test]
+    fn the_gateway_is_asked_only_about_one_pod() {
+        let asked = |what, kind, items: &[(&str, &str)]| pod_named(what, kind, &found(items)).map(|it| it.to_string());
+        assert_eq!(asked("shop/web", "", &[]).as_deref(), Some("shop/web"));
+        assert_eq!(asked("shop/web", "", &[("StatefulSet", "shop/web")]).as_deref(), Some("shop/web"));
+        assert_eq!(asked("web", POD, &[]).as_deref(), Some("default/web"));
+        assert_eq!(asked("web", "", &[(POD, "shop/web"), ("Egress", "web")]).as_deref(), Some("shop/web"));
+        assert_eq!(asked("web", "", &[(POD, "shop/web"), (POD, "lab/web")]), None);
+        assert_eq!(asked("web", "", &[("Egress", "web")]), None);
+        assert_eq!(asked("shop/web", "StatefulSet", &[]), None);
+    }
+
+    #[test]
+    fn the_egress_is_added_to_what_the_ledger_says_of_the_pod() {
+        let items = joined(&[("StatefulSet", "shop/web"), (POD, "shop/web")]);
+        let values: Vec<_> = items.iter().map(|item| json!(item.to_json())).collect();
+        assert_eq!((values.len(), values[0].get("egress")), (2, None));
+        assert_eq!(values[1]["egress"]["paths"][0]["egressNode"], "b");
+        assert_eq!(values[1]["text"], "Pod shop/web holds 10.0.0.2");
+        assert!(items[1].text(None).starts_with("Pod shop/web holds 10.0.0.2\nIt is scheduled to Node a."));
+    }
+
+    #[test]
+    fn a_pod_that_only_the_gateway_knows_gets_an_item() {
+        let value = json!(joined(&[])[0].to_json());
+        assert_eq!([&value["kind"], &value["name"], &value["egress"]["node"]], ["Pod", "shop/web", "a"]);
+        assert_eq!(value["addresses"], json!([]));
+    }
 }

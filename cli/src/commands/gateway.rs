@@ -28,10 +28,14 @@ pub trait Describable: ListView + Sized {
     fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<Self::Described>;
 }
 
+/// A client for calls that only the leader answers, and without which there is still an answer to print.
+pub fn leader_client(arguments: &ClientArguments, client: &Client, reading: Reading) -> Client {
+    client.clone().with_timeout(arguments.timeout.min(if reading.stale { PATIENCE_IF_STALE } else { PATIENCE }))
+}
+
 /// `None` if the group has no gateway, or does not describe it.
 async fn describe(arguments: &ClientArguments, client: &Client, reading: Reading) -> Option<v1::DescribeResponse> {
-    let patience = arguments.timeout.min(if reading.stale { PATIENCE_IF_STALE } else { PATIENCE });
-    match client.clone().with_timeout(patience).describe(v1::DescribeRequest {}).await {
+    match leader_client(arguments, client, reading).describe(v1::DescribeRequest {}).await {
         Ok(description) => description.enabled.then_some(description),
         Err(ClientError::Other { code: Code::Unimplemented, .. }) => None,
         Err(error) => {

@@ -139,7 +139,7 @@ pub async fn run(arguments: &ClientArguments, args: GrantArgs) -> Result<(), Fai
             list_view::list(arguments, options, async |client| fetch(client, &of, options.reading).await).await
         }
         Some(GrantVerb::Get { address, reading }) => {
-            explain::print(arguments, &address.to_string(), "Address", reading).await
+            explain::print(arguments, &address.to_string(), "Address", None, reading).await
         }
         Some(GrantVerb::Release(args)) => release(arguments, args).await,
     }

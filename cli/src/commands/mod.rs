@@ -19,6 +19,7 @@ mod node;
 mod operate;
 mod output;
 mod overview;
+mod pod_egress;
 mod pool;
 mod port_forward;
 mod preflight;
@@ -123,6 +124,8 @@ Examples:
 Examples:
   holdfast explain 10.0.0.7          who holds it, or why nobody does
   holdfast explain shop/kafka        a StatefulSet or a Pod
+  holdfast explain shop/web-0 --to 192.0.2.1
+                                     with which source IP a Pod reaches that address, and why
   holdfast explain uplink            everything of that name
   holdfast explain pool uplink       only pools: address, pool, ippool, externalippool, statefulset,
                                      reservation, pod, egress, node, owner"

@@ -1,5 +1,6 @@
 //! Names on the command line, and their references in requests.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -56,6 +57,12 @@ impl FromStr for Namespaced {
             return Err("NAMESPACE/NAME, or NAME in the namespace default".to_owned());
         }
         Ok(Namespaced { namespace: namespace.to_owned(), name: name.to_owned() })
+    }
+}
+
+impl fmt::Display for Namespaced {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
     }
 }
 

@@ -113,8 +113,19 @@ impl ToJson for NodeWithSession {
 }
 
 impl ListView for NodeWithSession {
-    const HEADERS: &'static [&'static str] =
-        &["NODE", "STATE", "EGRESS-IPS", "CAPACITY", "AGENT", "SOURCE", "SESSION", "LEASE", "TROUBLE"];
+    const HEADERS: &'static [&'static str] = &[
+        "NODE",
+        "STATE",
+        "EGRESS-IPS",
+        "CAPACITY",
+        "AGENT",
+        "SOURCE",
+        "SESSION",
+        "LEASE",
+        "TROUBLE",
+        "WITNESS",
+        "WARNINGS",
+    ];
     const METER: Option<&'static str> = Some("LEASE");
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
 
@@ -124,10 +135,13 @@ impl ListView for NodeWithSession {
 
     fn lines(&self) -> Vec<Vec<String>> {
         let unknown = || v1::NodeSession { state: UNKNOWN.into(), ..Default::default() };
-        let v1::NodeSession { state, lease_left_ms, trouble, .. } = self.session.clone().unwrap_or_else(unknown);
+        let v1::NodeSession { state, lease_left_ms, trouble, witness, warnings, .. } =
+            self.session.clone().unwrap_or_else(unknown);
         let left = Duration::from_millis(lease_left_ms);
         let lease = if left.is_zero() { String::new() } else { format!("{:.1}s", left.as_secs_f64()) };
-        vec![self.node.lines().into_iter().flatten().chain([state, lease, trouble]).collect()]
+        let witness = self.session.as_ref().map_or(UNKNOWN, |_| if witness { "yes" } else { "no" }).to_owned();
+        let cells = [state, lease, trouble, witness, warnings.join("; ")];
+        vec![self.node.lines().into_iter().flatten().chain(cells).collect()]
     }
 
     fn details(&self) -> Option<Table> {
@@ -209,10 +223,21 @@ mod tests {
         let nodes = || ["a", "b"].map(|name| v1::Node { name: name.into(), ..Default::default() }).to_vec();
         let cells = |node: &NodeWithSession| node.lines()[0][6..].join("|");
         let (node, state, trouble) = ("a".into(), "active".into(), "no route".into());
-        let sessions = vec![v1::NodeSession { node, state, trouble, lease_left_ms: 2_610, ..Default::default() }];
+        let (witness, warnings) = (true, vec!["one".into(), "two".into()]);
+        let sessions = vec![v1::NodeSession {
+            node,
+            state,
+            trouble,
+            lease_left_ms: 2_610,
+            witness,
+            warnings,
+            ..Default::default()
+        }];
         let shown = v1::Node::join(nodes(), v1::DescribeResponse { enabled: true, sessions, ..Default::default() });
-        assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route", "none||"]);
-        assert_eq!(json!(shown[0].to_json())["session"]["leaseLeftMs"], 2_610);
-        assert_eq!(cells(&v1::Node::join(nodes(), v1::DescribeResponse::default())[0]), "unknown||");
+        assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route|yes|one; two", "none|||no|"]);
+        let session = &json!(shown[0].to_json())["session"];
+        assert_eq!(session["leaseLeftMs"], 2_610);
+        assert_eq!([&session["witness"], &session["warnings"]], [&json!(true), &json!(["one", "two"])]);
+        assert_eq!(cells(&v1::Node::join(nodes(), v1::DescribeResponse::default())[0]), "unknown|||unknown|");
     }
 }

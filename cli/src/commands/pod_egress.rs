@@ -1,0 +1,124 @@
+//! The part of `holdfast explain` that the Egress gateway answers: with which source a Pod's traffic leaves, and why.
+
+use std::net::IpAddr;
+
+use holdfast_api::{Client, ClientError, v1};
+use tonic::Code;
+
+use super::names::Namespaced;
+use super::output;
+
+/// What the leader knows of a Pod's Egress. Without an answer, a remark says why if the user would miss it.
+pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Option<v1::PodEgress> {
+    let Namespaced { namespace, name } = pod.clone();
+    let destination = to.map(|to| to.to_string()).unwrap_or_default();
+    let answer = client.explain_pod(v1::ExplainPodRequest { namespace, name, destination }).await;
+    if let Some(remark) = remark(&answer, pod, to) {
+        output::remark(remark);
+    }
+    answer.ok()?.pod
+}
+
+fn remark(
+    answer: &Result<v1::ExplainPodResponse, ClientError>,
+    pod: &Namespaced,
+    to: Option<IpAddr>,
+) -> Option<String> {
+    match answer {
+        Ok(v1::ExplainPodResponse { pod: Some(_) }) => None,
+        Ok(_) => to.map(|to| {
+            format!("--to {to} is ignored: the Egress gateway is off, or no Pod {pod} is scheduled and unfinished")
+        }),
+        Err(ClientError::Other { code: Code::Unimplemented, .. }) => {
+            to.map(|to| format!("--to {to} is ignored: the controller is too old to explain Egress traffic"))
+        }
+        Err(error) => Some(format!("only the ledger was read, because the Egress gateway did not answer: {error}")),
+    }
+}
+
+/// The answer for people.
+pub fn text(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
+    let mut lines = vec![format!("It is scheduled to Node {}. {}", egress.node, egress.selection)];
+    for path in &egress.paths {
+        let destination = to.map(|to| format!(" to {to}")).unwrap_or_default();
+        lines.push(format!("From {}{destination}: {}", path.pod_address, path.verdict));
+        let exempt = if path.exempt.is_empty() && to.is_some() { "no" } else { &path.exempt };
+        let fields: [(&str, &str); 6] = [
+            ("Source IP:", &path.source),
+            ("Egress Node:", &path.egress_node),
+            ("Source ports:", &path.source_ports),
+            ("Rule on Node:", &path.rule),
+            ("Tunnel:", &path.tunnel),
+            ("Exempt:", exempt),
+        ];
+        let known = fields.into_iter().filter(|(_, value)| !value.is_empty());
+        lines.extend(known.map(|(label, value)| format!("  {label:<15}{value}")));
+    }
+    if egress.paths.is_empty() && !egress.egress.is_empty() {
+        lines.push(match to {
+            Some(to) => format!("It has no IP address from which to reach {to}."),
+            None => "It has no IP address yet.".to_owned(),
+        });
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selected(paths: Vec<v1::EgressPath>) -> v1::PodEgress {
+        v1::PodEgress { node: "a".into(), egress: "web".into(), selection: "Egress web selects it.".into(), paths }
+    }
+
+    #[test]
+    fn a_path_shows_each_step_of_the_way_out() {
+        let path = v1::EgressPath {
+            pod_address: "10.0.0.2".into(),
+            verdict: "It is SNATed.".into(),
+            source: "203.0.113.18".into(),
+            egress_node: "b".into(),
+            source_ports: "1024-2047".into(),
+            rule: "yes".into(),
+            tunnel: "up".into(),
+            exempt: String::new(),
+        };
+        let expected = "\
+It is scheduled to Node a. Egress web selects it.
+From 10.0.0.2 to 192.0.2.1: It is SNATed.
+  Source IP:     203.0.113.18
+  Egress Node:   b
+  Source ports:  1024-2047
+  Rule on Node:  yes
+  Tunnel:        up
+  Exempt:        no";
+        let egress = selected(vec![path]);
+        assert_eq!(text(&egress, "192.0.2.1".parse().ok()), expected);
+        assert_eq!(text(&egress, None), expected.replace(" to 192.0.2.1", "").replace("\n  Exempt:        no", ""));
+    }
+
+    #[test]
+    fn an_exempt_destination_shows_the_reason_and_no_empty_fields() {
+        let (pod_address, verdict, exempt) = ("::2".into(), "It is not SNATed.".into(), "it is a Node".into());
+        let path = v1::EgressPath { pod_address, verdict, exempt, ..Default::default() };
+        let shown = text(&selected(vec![path]), "::1".parse().ok());
+        assert!(shown.ends_with("\nFrom ::2 to ::1: It is not SNATed.\n  Exempt:        it is a Node"), "{shown}");
+    }
+
+    #[test]
+    fn a_selected_pod_without_an_address_says_so() {
+        assert!(text(&selected(Vec::new()), None).ends_with("\nIt has no IP address yet."));
+    }
+
+    #[test]
+    fn a_missing_gateway_is_remarked_only_with_a_destination_and_a_failure_always() {
+        let (pod, to) = ("shop/web".parse().expect("a name"), "192.0.2.1".parse().ok());
+        let failed = |code| Err(ClientError::Other { code, message: "no".into() });
+        for (answer, why) in [(Ok(v1::ExplainPodResponse::default()), "is off"), (failed(Code::Unimplemented), "old")] {
+            assert_eq!(remark(&answer, &pod, None), None);
+            assert!(remark(&answer, &pod, to).is_some_and(|it| it.starts_with("--to 192.0.2.1") && it.contains(why)));
+        }
+        assert!(remark(&failed(Code::Internal), &pod, None).is_some());
+        assert_eq!(remark(&Ok(v1::ExplainPodResponse { pod: Some(selected(Vec::new())) }), &pod, to), None);
+    }
+}
