@@ -117,6 +117,19 @@ impl Cluster {
         run(enter.args(["--mount", "--net", "bash", "-ec", &format!("PATH=/run/programs:$PATH; {script}")]))
     }
 
+    /// Restarts a Node's kube-proxy in iptables mode. The Node boots in nftables mode.
+    #[track_caller]
+    pub fn use_iptables_mode(&self, number: usize) {
+        let script = format!(
+            "former=$(pgrep -x kube-proxy); kill $former; tail --pid=$former -s 0.05 -f /dev/null
+             for family in ip ip6; do nft \"add table $family kube-proxy; delete table $family kube-proxy\"; done
+             sed s/nftables/iptables/ /run/settings/kube-proxy.yaml > /run/kube-proxy.yaml
+             setsid --fork kube-proxy --config /run/kube-proxy.yaml --hostname-override node{number} \\
+                 < /dev/null >> /run/cluster/node{number}/kube-proxy.log 2>&1"
+        );
+        self.on(number, &script).expect(0);
+    }
+
     /// Adds an empty volume on a Node's disk.
     #[track_caller]
     pub fn add_volume(&self, number: usize) {

@@ -121,6 +121,21 @@ impl Agent {
         metric(&self.get("/metrics"), &format!("holdfast_agent_{name}"), label)
     }
 
+    /// The value of the counter `holdfast_agent_<name>_total`.
+    #[track_caller]
+    pub fn count(&self, name: &str, label: &str) -> u64 {
+        let count = self.metric(&format!("{name}_total"), label);
+        count.unwrap_or_else(|| panic!("the agent of {} has no counter {name} {label}", self.node))
+    }
+
+    /// Waits until it has renewed its lease this many more times without a leader.
+    #[track_caller]
+    pub fn expect_extensions(&self, count: u64) {
+        let extensions = || self.count("lease_extensions", "");
+        let last = extensions() + count;
+        until(&format!("the lease of {} is renewed without a leader", self.node), extensions, |it| *it >= last);
+    }
+
     /// Waits until a leader has renewed its lease this many more times. At rest that happens twice a second.
     #[track_caller]
     pub fn expect_renewals(&self, count: u64) {

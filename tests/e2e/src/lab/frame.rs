@@ -1,4 +1,4 @@
-//! The frames that the witness sends and reads. They are read by offsets, which is cheap in a debug build.
+//! The frames that the observer sends and reads. They are read by offsets, which is cheap in a debug build.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::SystemTime;
@@ -7,7 +7,7 @@ use etherparse::PacketBuilder;
 
 use super::host::{PARTNER, is_of_pools, mac};
 
-const WITNESS: [u8; 6] = mac(9);
+const OBSERVER: [u8; 6] = mac(9);
 const ROUTER: [u8; 6] = mac(0);
 const NEIGHBOUR: [u8; 6] = mac(5);
 
@@ -81,16 +81,16 @@ pub fn question(address: IpAddr) -> Vec<u8> {
         IpAddr::V4(four) => {
             let request = [0x08, 0x06, 0, 1, 0x08, 0x00, 6, 4, 0, 1];
             let parts: [&[u8]; 7] =
-                [&[0xff; 6], &WITNESS, &request, &WITNESS, &[10, 88, 0, 9], &[0; 6], &four.octets()];
+                [&[0xff; 6], &OBSERVER, &request, &OBSERVER, &[10, 88, 0, 9], &[0; 6], &four.octets()];
             parts.concat()
         }
         IpAddr::V6(six) => {
             let [.., high, middle, low] = six.octets();
             let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, high, middle, low];
-            let headers = PacketBuilder::ethernet2(WITNESS, [0x33, 0x33, 0xff, high, middle, low])
+            let headers = PacketBuilder::ethernet2(OBSERVER, [0x33, 0x33, 0xff, high, middle, low])
                 .ipv6(Ipv6Addr::new(0xfd88, 0, 0, 0, 0, 0, 0, 9).octets(), group, 255)
                 .icmpv6_raw(135, 0, [0; 4]);
-            let target_and_own_mac: [&[u8]; 3] = [&six.octets(), &[1, 1], &WITNESS];
+            let target_and_own_mac: [&[u8]; 3] = [&six.octets(), &[1, 1], &OBSERVER];
             let mut frame = Vec::new();
             headers.write(&mut frame, &target_and_own_mac.concat()).expect("it is short");
             frame

@@ -35,6 +35,14 @@ const fn of_pools(last: u8) -> Dual {
     [IpAddr::V4(Ipv4Addr::new(10, 88, 200, last)), IpAddr::V6(six)]
 }
 
+/// The namespace that has the addresses of many more Pods.
+pub const MANY: Host = Host::Pod(2, 'b');
+
+/// The address of one of these Pods, for a number from 1 to 1,000.
+pub const fn of_many(number: u32) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::from_bits(Ipv4Addr::new(10, 242, 4, 0).to_bits() + number))
+}
+
 /// Whether an address lies in the part of the LAN that is kept for ExternalIPPools.
 pub fn is_of_pools(address: IpAddr) -> bool {
     match address {

@@ -1,4 +1,4 @@
-//! The lab: an API server, three replicas, four Nodes with agents and Pods, and a witness on their LAN.
+//! The lab: an API server, three replicas, four Nodes with agents and Pods, and an observer on their LAN.
 
 pub mod agent;
 pub mod cut;
@@ -6,44 +6,53 @@ pub mod flows;
 pub mod frame;
 pub mod host;
 pub mod metrics;
+pub mod nftables;
 pub mod objects;
+pub mod observer;
 pub mod replicas;
 pub mod route;
 pub mod ticker;
+pub mod uplink;
 pub mod verdict;
 pub mod wait;
-pub mod witness;
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use holdfast_test_support::LocalCluster;
 use tokio::runtime::{Builder, Runtime};
 
 use self::agent::Agent;
+use self::cut::Cut;
 use self::host::{Host, MAIN, MEMORY, NODES, OTHERS, SELECTED, mac};
 use self::objects::Objects;
+use self::observer::Observer;
 use self::replicas::Replicas;
 use self::route::{expect_sources, expect_usual_sources};
 use self::wait::until;
-use self::witness::Witness;
 use crate::control_plane::{ControlPlane, Setup, kubeconfig_of};
 use crate::harness::Api;
 use crate::lan::{Case, Fixture};
 
+/// The default lease.
+pub const LEASE: Duration = Duration::from_secs(3);
+
 pub struct Lab {
     pub objects: Objects,
     pub replicas: Replicas,
-    pub witness: Witness,
+    pub observer: Observer,
     /// What `tests/e2e/lan/show` printed on each Node before any agent ran.
     pub pristine: [String; 4],
     agents: [Agent; 4],
-    /// The ledger's revision when the witness's frames were last taken.
+    /// The ledger's revision when the observer's frames were last taken.
     judged: u64,
     directory: PathBuf,
-    _control_plane: ControlPlane,
+    /// The scripts that undo what [`Lab::change`] has done.
+    undo: Vec<(Host, String)>,
+    control_plane: ControlPlane,
+    is_api_server_stopped: bool,
     _runtime: Runtime,
 }
 
@@ -59,7 +68,7 @@ impl Fixture for Lab {
             manager: &["--controllers=serviceaccount-controller"],
         };
         let control_plane = ControlPlane::start(setup).expect("a control plane");
-        // Replicas, agents and the witness inherit this, so that the load of other tests cannot either.
+        // Replicas, agents and the observer inherit this, so that the load of other tests cannot either.
         if let Err(error) = rustix::process::setpriority_process(None, -5) {
             println!("the lab runs at the usual priority: {error}");
         }
@@ -70,12 +79,14 @@ impl Fixture for Lab {
         Lab {
             objects,
             replicas: Replicas::start(runtime.handle().clone(), &kubeconfig_of(&directory, "admin")),
-            witness: Witness::start(),
+            observer: Observer::start(),
             pristine: NODES.map(|node| Host::Node(node).shell("./show")),
             agents: NODES.map(Agent::of),
             judged: 0,
             directory,
-            _control_plane: control_plane,
+            undo: Vec::new(),
+            control_plane,
+            is_api_server_stopped: false,
             _runtime: runtime,
         }
     }
@@ -102,7 +113,9 @@ impl Lab {
 
     /// Makes the lab as every case finds it: everything runs, and there is no Egress.
     pub fn heal(&mut self) {
-        Host::Router.shell("./heal");
+        Cut::heal();
+        self.undo_changes();
+        self.start_api_server();
         self.objects.heal();
         self.revive();
         for node in self.replicas.nodes().iter().filter(|node| node.drained) {
@@ -113,9 +126,66 @@ impl Lab {
             until(&format!("{node} has no Egress address"), || node.egress_addresses(), Vec::is_empty);
         }
         expect_usual_sources(&[SELECTED, OTHERS].concat());
-        self.witness.ask_every(Witness::PAUSE);
+        self.observer.ask_every(Observer::PAUSE);
         self.judged = self.replicas.revision();
-        self.witness.take();
+        self.observer.take();
+    }
+
+    /// Runs a script on a host. [`Lab::undo_changes`] or the next case runs `undo`.
+    #[track_caller]
+    pub fn change(&mut self, host: Host, script: &str, undo: &str) {
+        host.shell(script);
+        self.undo.push((host, undo.to_owned()));
+    }
+
+    /// Changes a sysctl, such as `ipv4/ip_forward`, in the same way.
+    #[track_caller]
+    pub fn set_sysctl(&mut self, host: Host, name: &str, value: u8) {
+        let file = format!("/proc/sys/net/{name}");
+        let before = host.shell(&format!("cat {file}"));
+        self.change(host, &format!("echo {value} > {file}"), &format!("echo {} > {file}", before.trim()));
+    }
+
+    #[track_caller]
+    pub fn undo_last_change(&mut self) {
+        let (host, undo) = self.undo.pop().expect("something was changed");
+        host.shell(&undo);
+    }
+
+    #[track_caller]
+    pub fn undo_changes(&mut self) {
+        while !self.undo.is_empty() {
+            self.undo_last_change();
+        }
+    }
+
+    pub fn stop_api_server(&mut self) {
+        self.control_plane.stop_api_server();
+        self.is_api_server_stopped = true;
+    }
+
+    /// Starts the API server, unless it runs.
+    pub fn start_api_server(&mut self) {
+        if std::mem::take(&mut self.is_api_server_stopped) {
+            self.control_plane.start_api_server();
+        }
+    }
+
+    /// Waits until these Nodes are the witness set, and the agents know that.
+    #[track_caller]
+    pub fn expect_witnesses(&mut self, members: &[u8]) {
+        until(&format!("the witnesses are {members:?}"), || self.replicas.witnesses(), |all| all == members);
+        self.agent(1).expect_renewals(2);
+    }
+
+    /// Waits until no Node is reported for its link or its tunnel, so that no address is about to move for that.
+    #[track_caller]
+    pub fn expect_working_links(&mut self) {
+        self.agent(1).expect_renewals(2);
+        for node in NODES {
+            let warnings = || self.replicas.warnings(node, &["no interface", "carrier", "tunnel"]);
+            until(&format!("the links of node{node} work"), warnings, Vec::is_empty);
+        }
     }
 
     /// Starts the replicas and the agents that are down, and waits until every Node has a session.
@@ -157,7 +227,7 @@ impl Lab {
     pub fn expect_takeover(&self, from: u8) -> SystemTime {
         self.replicas.expect_session(from, "none");
         let lost = SystemTime::now();
-        self.witness.watch(2);
+        self.observer.watch(2);
         // The next Node waits while another answers, which would hide a fence that closes too late.
         self.assert_silent(from, lost);
         self.replicas.expect_realised(&MAIN, |carrier| carrier != from);
@@ -167,14 +237,14 @@ impl Lab {
     /// Asserts that a Node has used no Egress address after a moment.
     #[track_caller]
     pub fn assert_silent(&self, node: u8, since: SystemTime) {
-        let frame = self.witness.since(since).into_iter().find(|it| it.mac == mac(node));
+        let frame = self.observer.since(since).into_iter().find(|it| it.mac == mac(node));
         assert!(frame.is_none(), "node{node} has had no lease since {since:?}, but sent {frame:?}");
     }
 
     /// Waits until nobody answers for the addresses of `main`, or sends from them.
     #[track_caller]
     pub fn expect_silence(&self) {
-        let used = || self.witness.watch(20).into_iter().find(|it| MAIN.contains(&it.source));
+        let used = || self.observer.watch(20).into_iter().find(|it| MAIN.contains(&it.source));
         until("nobody uses the addresses", used, Option::is_none);
     }
 
@@ -182,7 +252,7 @@ impl Lab {
     #[track_caller]
     pub fn judge(&mut self) {
         let since = std::mem::replace(&mut self.judged, self.replicas.revision());
-        let found = verdict::verdict(&self.witness.take(), |address| self.replicas.history(address, since));
+        let found = verdict::verdict(&self.observer.take(), |address| self.replicas.history(address, since));
         assert_eq!(found, Ok(()));
     }
 
@@ -203,7 +273,7 @@ impl Lab {
         for at in 0..3 {
             write(&format!("replica-{}.log", LocalCluster::name(at)), &self.replicas.log(at).join("\n"));
         }
-        let frames: Vec<String> = self.witness.take().iter().map(|frame| format!("{frame:?}")).collect();
+        let frames: Vec<String> = self.observer.take().iter().map(|frame| format!("{frame:?}")).collect();
         write("frames", &frames.join("\n"));
         let described = format!("{:?}", self.replicas.try_describe());
         write("described", &described);

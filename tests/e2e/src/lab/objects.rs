@@ -32,15 +32,7 @@ impl Objects {
     /// Declares the Nodes and the pools. Routed Pods are in the CIDRs of their Nodes, and bridged ones in IPPools.
     pub fn declare_lan(&self) {
         for number in NODES {
-            let host = Host::Node(number);
-            let mut node = harness::node(&host.to_string());
-            let addresses = host.addresses().map(|it| json!({"type": "InternalIP", "address": it}));
-            node["status"]["addresses"] = json!(addresses);
-            if number <= 2 {
-                let cidrs = [format!("10.24{number}.0.0/16"), format!("fd44:{number}::/64")];
-                node["spec"] = json!({"podCIDR": cidrs[0], "podCIDRs": cidrs});
-            }
-            self.create(Kind::Node, &node);
+            self.create_node(number);
         }
         let four = [range("10.88.3.11", "10.88.3.19"), range("10.88.4.11", "10.88.4.19")];
         let six = [range("fd88::3:11", "fd88::3:19"), range("fd88::4:11", "fd88::4:19")];
@@ -50,15 +42,47 @@ impl Objects {
         self.create_pool(POOLS[1], "fd88::e:1", "fd88::e:ff", None);
     }
 
-    /// Undoes what a case has done. Pools that it has made stay, so their names and ranges are its own.
+    fn create_node(&self, number: u8) {
+        let host = Host::Node(number);
+        let mut node = harness::node(&host.to_string());
+        let addresses = host.addresses().map(|it| json!({"type": "InternalIP", "address": it}));
+        node["status"]["addresses"] = json!(addresses);
+        if number <= 2 {
+            let cidrs = [format!("10.24{number}.0.0/16"), format!("fd44:{number}::/64")];
+            node["spec"] = json!({"podCIDR": cidrs[0], "podCIDRs": cidrs});
+        }
+        self.create(Kind::Node, &node);
+    }
+
+    /// Sets a Node's condition `Ready`.
+    pub fn set_ready(&self, node: u8, status: &str) {
+        let (name, patch) = (Host::Node(node).to_string(), json!({"status": {"conditions": [harness::ready(status)]}}));
+        self.runtime.block_on(self.api.patch_status(Kind::Node, "", &name, "kubelet", &patch));
+    }
+
+    /// Undoes what a case has done.
     pub fn heal(&self) {
         self.delete_all(Kind::Egress, &ListParams::default());
+        let others = POOLS.map(|pool| format!("metadata.name!={pool}")).join(",");
+        self.delete_all(Kind::ExternalIpPool, &ListParams::default().fields(&others));
+        for number in NODES {
+            let node = self.get(Kind::Node, &Host::Node(number).to_string());
+            if node.is_null() {
+                self.create_node(number);
+            } else if condition(&node, "Ready")["status"] != "True" {
+                self.set_ready(number, "True");
+            }
+        }
         let pods = [SELECTED, OTHERS].concat();
         let names: Vec<String> = pods.iter().map(ToString::to_string).collect();
         self.delete_all(Kind::Pod, &ListParams::default().labels(&format!("app notin ({})", names.join(","))));
         for pod in pods {
-            if self.get(Kind::Pod, &pod.to_string()).is_null() {
-                self.create_pod(&pod.to_string(), pod, &pod.addresses());
+            let name = pod.to_string();
+            let found = self.get(Kind::Pod, &name);
+            if found.is_null() {
+                self.create_pod(&name, pod, &pod.addresses());
+            } else if found["metadata"]["labels"]["app"] != name {
+                self.relabel(pod, &name);
             }
         }
         self.confine(&POOLS, None);
@@ -92,13 +116,28 @@ impl Objects {
 
     /// Creates a Pod that runs in the namespace of `host`. Its label `app` is its name.
     pub fn create_pod(&self, name: &str, host: Host, addresses: &[IpAddr]) {
+        self.schedule_pod(name, host);
+        self.report_addresses(name, addresses);
+    }
+
+    /// Creates such a Pod without a status.
+    pub fn schedule_pod(&self, name: &str, host: Host) {
         let Host::Pod(node, _) = host else { panic!("{host} is no Pod") };
         let spec = json!({"nodeName": Host::Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
         let metadata = json!({"namespace": "default", "name": name, "labels": {"app": name}});
         self.create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
+    }
+
+    /// Writes the status of a Pod that runs.
+    pub fn report_addresses(&self, name: &str, addresses: &[IpAddr]) {
         let all: Vec<Value> = addresses.iter().map(|it| json!({"ip": it})).collect();
         let status = json!({"status": {"phase": "Running", "podIP": addresses[0], "podIPs": all}});
         self.runtime.block_on(self.api.patch_status(Kind::Pod, "default", name, "kubelet", &status));
+    }
+
+    /// Sets the label by which Egresses select a Pod.
+    pub fn relabel(&self, pod: Host, app: &str) {
+        self.patch(Kind::Pod, &pod.to_string(), &json!({"metadata": {"labels": {"app": app}}}));
     }
 
     /// Creates an ExternalIPPool.
@@ -150,6 +189,13 @@ impl Objects {
     pub fn expect_unassigned(&self, egress: &str, words: &str) {
         let fits = |it: &(String, Value)| it.0.is_empty() && denies(&it.1, words);
         until(&format!("the status of {egress} names no Node, and says {words:?}"), || self.assignment(egress), fits);
+    }
+
+    /// Waits until the condition `IPAssigned` of an Egress is false, with one of these texts. It may name a Node.
+    #[track_caller]
+    pub fn expect_denied(&self, egress: &str, texts: &[&str]) {
+        let fits = |it: &(String, Value)| texts.iter().any(|text| denies(&it.1, text));
+        until(&format!("IPAssigned of {egress} is false, with one of {texts:?}"), || self.assignment(egress), fits);
     }
 
     /// The `egressNode` of an Egress, and its condition `IPAssigned`.

@@ -9,6 +9,7 @@ use holdfast_api::v1::{self, DescribeResponse, NodeSession};
 use holdfast_api::{Client, ClientError};
 use holdfast_test_support::requests::{named, propose};
 use holdfast_test_support::{LocalCluster, Process, http_get};
+use serde_json::Value;
 use tokio::runtime::Handle;
 
 use super::host::{Host, ip};
@@ -45,9 +46,7 @@ impl Replicas {
         let client = runtime.block_on(async { Client::new(ENDPOINTS) }).expect("endpoints").with_timeout(PATIENCE);
         let mut replicas = Replicas { group, client, runtime, logs: [const { Vec::new() }; 3] };
         // A group starts all with the same options, but each needs a port of its own for metrics.
-        for at in 0..3 {
-            replicas.kill(at);
-        }
+        replicas.kill_all();
         replicas.heal();
         replicas
     }
@@ -55,6 +54,13 @@ impl Replicas {
     pub fn kill(&mut self, at: usize) {
         self.logs[at] = self.log(at);
         self.group.kill(at);
+    }
+
+    pub fn kill_all(&mut self) {
+        self.group.replicas.iter().flatten().for_each(Process::kill);
+        for at in 0..3 {
+            self.kill(at);
+        }
     }
 
     /// Starts those that are down, and waits until they are ready.
@@ -83,6 +89,13 @@ impl Replicas {
         self.group.holdfast(&words.split(' ').collect::<Vec<_>>()).expect(0).out
     }
 
+    /// The `items` that a client verb prints as JSON.
+    #[track_caller]
+    pub fn items(&self, words: &str) -> Vec<Value> {
+        let mut printed: Value = serde_json::from_str(&self.holdfast(&format!("{words} -o json"))).expect("JSON");
+        serde_json::from_value(printed["items"].take()).expect("it has items")
+    }
+
     pub fn try_describe(&self) -> Result<DescribeResponse, ClientError> {
         self.runtime.block_on(self.client.describe(v1::DescribeRequest {}))
     }
@@ -100,6 +113,20 @@ impl Replicas {
         let fits = |it: &NodeSession| it.state == state && (state != "none" || it.lease_left_ms == 0);
         let what = format!("the session of node{node} is {state}");
         until(&what, session, |session| session.as_ref().map_or(state == "none", fits));
+    }
+
+    /// The members of the current witness set.
+    pub fn witnesses(&self) -> Vec<u8> {
+        let sessions = self.describe().sessions;
+        let mut members: Vec<u8> = sessions.iter().filter(|it| it.witness).filter_map(|it| number(&it.node)).collect();
+        members.sort_unstable();
+        members
+    }
+
+    /// The warnings about a Node that contain one of these texts.
+    pub fn warnings(&self, node: u8, texts: &[&str]) -> Vec<String> {
+        let sessions = self.describe().sessions.into_iter().filter(|it| number(&it.node) == Some(node));
+        sessions.flat_map(|it| it.warnings).filter(|it| texts.iter().any(|text| it.contains(text))).collect()
     }
 
     /// Waits until no Node carries an address, for a reason that contains these words.

@@ -5,9 +5,10 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
+use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_linger, set_socket_timeout};
 
-use super::host::{Dual, Host, PARTNER, V4, V6, ip};
+use super::host::{Dual, Host, MANY, PARTNER, V4, V6, ip, of_many};
 use super::wait::{PATIENCE, until};
 
 /// The port of the servers.
@@ -19,7 +20,7 @@ const ATTEMPT: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
     pub client: Host,
-    /// The address that a client of UDP binds.
+    /// The address that the client binds, except in [`Route::tcp`].
     pub binds: IpAddr,
     pub dials: SocketAddr,
     pub server: Host,
@@ -40,6 +41,11 @@ impl Route {
     /// The routes of both families from each of these Pods to the partner.
     pub fn to_partner(pods: &[Host]) -> Vec<Route> {
         pods.iter().flat_map(|pod| PARTNER.map(|partner| Route::to(*pod, Host::Outside, partner))).collect()
+    }
+
+    /// The route from one of the many Pods to an address of the outside host.
+    pub fn of_many(number: u32, listens: IpAddr) -> Route {
+        Route { binds: of_many(number), ..Route::to(MANY, Host::Outside, listens) }
     }
 
     /// The same route, by an address and a port that a Node translates.
@@ -71,15 +77,41 @@ impl Route {
         let listener = self.server.enter(|| TcpListener::bind((self.listens, PORT)))?;
         set_socket_timeout(&listener, Timeout::Recv, Some(ATTEMPT))?;
         let client = self.client.enter(|| TcpStream::connect_timeout(&self.dials, ATTEMPT))?;
+        self.accept(&listener, client)
+    }
+
+    fn accept(self, listener: &TcpListener, client: TcpStream) -> io::Result<Connection> {
         let (server, source) = listener.accept()?;
-        for end in [&client, &server] {
-            // A socket that lingers would go on sending in the next case.
-            set_socket_linger(end, Some(Duration::ZERO))?;
-            end.set_read_timeout(Some(PATIENCE))?;
-            end.set_write_timeout(Some(PATIENCE))?;
-            end.set_nodelay(true)?;
-        }
+        configure(&client).and(configure(&server))?;
         Ok(Connection { client, server, source: source.ip(), route: self })
+    }
+
+    /// The server's socket, for connections that may take long.
+    pub fn listen(self) -> TcpListener {
+        let listener = self.server.enter(|| TcpListener::bind((self.listens, PORT))).expect("the port is free");
+        set_socket_timeout(&listener, Timeout::Recv, Some(PATIENCE)).expect("Linux has it");
+        listener
+    }
+
+    /// Sends a SYN from this port, and does not wait for the answer. The first write does.
+    pub fn dial(self, port: u16) -> io::Result<TcpStream> {
+        let family = if self.binds.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let client = TcpStream::from(self.client.enter(|| socket(family, SockType::Stream, flags, None))?);
+        rustix::net::bind(&client, &SocketAddr::new(self.binds, port))?;
+        match rustix::net::connect(&client, &self.dials) {
+            Ok(()) | Err(Errno::INPROGRESS) => {}
+            Err(error) => return Err(error.into()),
+        }
+        client.set_nonblocking(false).and(configure(&client)).map(|()| client)
+    }
+
+    /// Connects from the address that the client binds, and from this port.
+    #[track_caller]
+    pub fn connect_from(self, port: u16) -> Connection {
+        let listener = self.listen();
+        let connection = self.dial(port).and_then(|client| self.accept(&listener, client));
+        connection.unwrap_or_else(|error| panic!("{self:?} does not connect: {error}"))
     }
 
     #[track_caller]
@@ -104,8 +136,15 @@ impl Route {
     #[track_caller]
     pub fn expect_source(self, source: IpAddr) {
         let is_right = |seen: &io::Result<IpAddr>| seen.as_ref().is_ok_and(|seen| *seen == source);
-        drop(until(&format!("UDP of {self:?} comes from {source}"), || self.udp(1), is_right));
+        self.expect_udp_source(source);
         drop(until(&format!("TCP of {self:?} comes from {source}"), || self.tcp().map(|it| it.source), is_right));
+    }
+
+    /// Waits until the server sees this source for UDP.
+    #[track_caller]
+    pub fn expect_udp_source(self, source: IpAddr) {
+        let is_right = |seen: &io::Result<IpAddr>| seen.as_ref().is_ok_and(|seen| *seen == source);
+        drop(until(&format!("UDP of {self:?} comes from {source}"), || self.udp(1), is_right));
     }
 
     /// Waits until three datagrams in a row get no answer.
@@ -114,6 +153,14 @@ impl Route {
         let answered = || (0..3).find_map(|_| self.udp(1).ok());
         until(&format!("{self:?} is dropped"), answered, Option::is_none);
     }
+}
+
+fn configure(end: &TcpStream) -> io::Result<()> {
+    // A socket that lingers would go on sending in the next case.
+    set_socket_linger(end, Some(Duration::ZERO))?;
+    end.set_read_timeout(Some(PATIENCE))?;
+    end.set_write_timeout(Some(PATIENCE))?;
+    end.set_nodelay(true)
 }
 
 /// Waits until the outside host sees these Pods under these sources.
@@ -141,7 +188,7 @@ pub struct Connection {
     pub server: TcpStream,
     /// The client's address as the server sees it.
     pub source: IpAddr,
-    route: Route,
+    pub route: Route,
 }
 
 impl Connection {

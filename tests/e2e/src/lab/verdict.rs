@@ -1,4 +1,4 @@
-//! Judges the witness's frames by their order.
+//! Judges the observer's frames by their order.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -42,11 +42,44 @@ pub fn a_static_address_is_carried_by_the_one_node_that_has_it(lab: &mut Lab) {
     Node(1).change_addresses("add", addresses);
     expect_sources(&SELECTED, addresses);
     until("the status names the Node", || lab.objects.assignment("static").0, |it| it == "node1");
-    Node(2).change_addresses("add", addresses);
-    expect_nobody("several Nodes have");
     lab.objects.delete(Kind::Egress, "static");
     // This fails if the agent has removed addresses that are not its own.
     Node(1).change_addresses("delete", addresses);
+}
+
+pub fn no_other_node_blocks_or_captures_a_static_address(lab: &mut Lab) {
+    let addresses = ["10.88.50.2", "fd88::50:2"].map(ip);
+    let expect_on = |lab: &Lab, node: Option<u8>| {
+        let carriers = || addresses.map(|address| lab.replicas.carriers().get(&address).copied());
+        until(&format!("the addresses are on {node:?}"), carriers, |it| *it == [node; 2]);
+    };
+    let allow = |lab: &Lab, node: Option<&str>| {
+        let patch = json!({"metadata": {"annotations": {"holdfast.dev/static-node": node}}});
+        lab.objects.patch(Kind::Egress, "static", &patch);
+    };
+    Node(2).change_addresses("add", addresses);
+    lab.objects.create_egress_with("static", &SELECTED, json!({"egressIPs": addresses}));
+    expect_sources(&SELECTED, addresses);
+
+    Node(1).change_addresses("add", addresses);
+    // This shows that the leader knows of both Nodes. Then node2 is the incumbent again.
+    for node in [1, 2] {
+        allow(lab, Some(&Node(node).to_string()));
+        expect_on(lab, Some(node));
+    }
+    allow(lab, None);
+    lab.agent(1).expect_renewals(4);
+    assert_eq!(addresses.map(|address| lab.replicas.carriers().get(&address).copied()), [Some(2); 2]);
+
+    allow(lab, Some("node3"));
+    expect_on(lab, None);
+    allow(lab, None);
+    lab.replicas.expect_obstacle(addresses[V4], "several Nodes have");
+    lab.replicas.holdfast("drain node2");
+    expect_on(lab, Some(1));
+    lab.replicas.holdfast("drain node1");
+    expect_on(lab, None);
+    Route::new(Pod(3, 'a'), Outside, V4).expect_dropped();
 }
 
 pub fn an_address_that_a_foreign_host_answers_for_is_not_taken(lab: &mut Lab) {
@@ -56,7 +89,7 @@ pub fn an_address_that_a_foreign_host_answers_for_is_not_taken(lab: &mut Lab) {
         lab.replicas.expect_obstacle(address, "answers for it");
     }
     lab.objects.expect_unassigned("main", "02:88:00:00:00:05");
-    let used = lab.witness.take().pop();
+    let used = lab.observer.take().pop();
     assert!(used.is_none(), "a Node has used the neighbour's address: {used:?}");
     Neighbour.change_addresses("delete", MAIN);
     expect_sources(&SELECTED, MAIN);
@@ -105,8 +138,12 @@ pub fn a_pool_does_not_take_a_static_address_from_its_node(lab: &mut Lab) {
 }
 
 /// The second interface has no IPv6.
-pub fn a_refused_address_fails_alone_and_a_dead_link_withdraws_its_node(lab: &mut Lab) {
-    Node(2).shell("ip link add second up type veth peer name cable; ip link set cable up");
+pub fn a_refused_address_fails_alone(lab: &mut Lab) {
+    lab.change(
+        Node(2),
+        "ip link add second up type veth peer name cable; ip link set cable up",
+        "ip link delete second",
+    );
     Node(2).shell("echo 1 > /proc/sys/net/ipv6/conf/second/disable_ipv6");
     lab.agent(2).start(&["--egress-interface=second"], &[]);
     lab.expect_sessions();
@@ -116,11 +153,4 @@ pub fn a_refused_address_fails_alone_and_a_dead_link_withdraws_its_node(lab: &mu
     lab.objects.create_egress_with("refused", &[Pod(1, 'b')], json!({"externalIPPool": "refused"}));
     lab.objects.expect_unassigned("refused", "Permission denied");
     lab.objects.expect_assigned("main", 2);
-
-    Node(2).shell("ip link set cable down");
-    lab.replicas.expect_session(2, "withdrawn");
-    lab.replicas.expect_realised(&MAIN, |carrier| carrier != 2);
-    expect_sources(&SELECTED, MAIN);
-    assert!(lab.replicas.holdfast("node get node2").contains("the interface second is down"));
-    Node(2).shell("ip link delete second");
 }

@@ -70,7 +70,7 @@ pub fn all_survive_a_drain(lab: &mut Lab) {
     // This Pod's Node gets no address, so it is the last to learn of the move.
     let far = Route::to_partner(&[Pod(3, 'a')])[V4];
     let (stream, datagrams) = (Stream::start(far), Flows::start(&[far], MILLISECOND));
-    lab.witness.ask_every(MILLISECOND);
+    lab.observer.ask_every(MILLISECOND);
     expect_progress(&stream);
 
     let began = SystemTime::now();
@@ -82,7 +82,7 @@ pub fn all_survive_a_drain(lab: &mut Lab) {
     let of_stream = stream.state().longest_gap;
     drop((stream, datagrams));
 
-    let frames = lab.witness.since(began);
+    let frames = lab.observer.since(began);
     let [of_udp, of_arp] = [Content::Udp, Content::Claim].map(|content| {
         let seen: Vec<_> = frames.iter().filter(|it| it.source == MAIN[V4] && it.content == content).collect();
         seen.windows(2).filter_map(|pair| pair[1].at.duration_since(pair[0].at).ok()).max().unwrap_or_default()
@@ -106,19 +106,16 @@ pub fn a_former_egress_node_forwards_no_reply(lab: &mut Lab) {
     lab.objects.confine(&["four"], Some("nobody"));
     lab.agent(2).expect_stopped();
     connection.server.write_all(b"late").and(connection.client.set_nonblocking(true)).expect("it is open");
-    lab.witness.watch(10);
+    lab.observer.watch(10);
     lab.agent(2).process().go_on();
     assert_eq!(connection.client.read(&mut [0; 4]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
 }
 
 /// The server speaks first, so the next Node knows a connection only if the Pod was tickled.
-pub fn those_that_have_their_own_port_survive_a_power_cut(lab: &mut Lab) {
+pub fn those_of_other_nodes_survive_a_power_cut(lab: &mut Lab) {
     lab.main_egress_on(2);
     let pods = [Pod(1, 'a'), Pod(3, 'a'), Pod(4, 'a')];
-    let mut idle: Vec<Connection> = Route::to_partner(&pods).into_iter().map(Route::connect).collect();
-    // The next Node cannot know a port that NAT has changed because another Pod had it.
-    idle.retain(|it| it.client.local_addr().expect("bound").port() == it.server.peer_addr().expect("bound").port());
-    assert!(idle.len() > 3, "NAT changes ports without need");
+    let idle: Vec<Connection> = Route::to_partner(&pods).into_iter().map(Route::connect).collect();
     Cut::off_the_lan(2);
     lab.agent(2).kill();
     lab.expect_takeover(2);

@@ -1,4 +1,4 @@
-//! Faults at every step of an agent, while the witness asks and the Pods of all Nodes send.
+//! Faults at every step of an agent, while the observer asks and the Pods of all Nodes send.
 //!
 //! By default each fault comes once, in a random order and on a random Node.
 //! A soak makes 500.
@@ -6,25 +6,28 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::frame::Content;
-use holdfast_e2e::lab::host::{Host, MAIN, SELECTED, mac};
+use holdfast_e2e::lab::host::{Host, MAIN, NODES, SELECTED, mac};
+use holdfast_e2e::lab::nftables::{FLUSH, hold_commit_mutex};
 use holdfast_e2e::lab::objects::POOLS;
 use holdfast_e2e::lab::wait::until;
-use holdfast_test_support::seed;
+use holdfast_e2e::lab::{self, Lab, uplink};
+use holdfast_test_support::{seed, soak};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
+use crate::neighbours::excuse_leaks;
+
 const HEARTBEAT: [&str; 5] = ["arming", "armed", "sent", "answered", "renewed"];
 const GIVING_UP: [&str; 2] = ["fenced", "released"];
 const TAKING: [&str; 6] = ["assigned", "probed", "imported", "mapped", "addressed", "announced"];
-/// How often the witness asks while a Node that was lost has the chance to answer again.
+/// How often the observer asks while a Node that was lost has the chance to answer again.
 const RELAPSE_ROUNDS: u64 = 40;
 /// The default lease, and the ticks of the kernel's clock by which its end may be late.
-const LEASE: Duration = Duration::from_millis(3_020);
+const LEASE: Duration = lab::LEASE.saturating_add(Duration::from_millis(20));
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -39,17 +42,48 @@ enum Fault {
     /// The Node comes back without its agent, so only the kernel keeps it silent.
     LoseNode,
     LoseNodeAndLeader,
+    /// All replicas are down for a random time. The partition begins before or in it, and ends in or after it.
+    Outage(Partition),
+    /// Another program holds the commit mutex of nftables for longer than a lease.
+    LongTransaction {
+        is_cut_off: bool,
+    },
+    /// Another program flushes the ruleset beside the live agent.
+    Flush {
+        is_cut_off: bool,
+    },
+    /// The uplink is deleted and made again. Then the agent is killed, so only the new link's fence keeps it silent.
+    RecreateUplink,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Partition {
+    None,
+    /// The Node reaches the witnesses, but not the replicas.
+    Replicas,
+    /// The Node reaches neither, and keeps the LAN.
+    ReplicasAndTunnel,
+    Lan,
+    /// The Node and one other reach no agent, so nobody has a majority of the witnesses.
+    TwoTunnels,
 }
 
 fn all_faults() -> Vec<Fault> {
     let steps = HEARTBEAT.into_iter().chain(GIVING_UP).chain(TAKING);
     let at_steps = steps.flat_map(|step| [Fault::Stop(step), Fault::Kill(step), Fault::KillLeader(step)]);
-    at_steps.chain([Fault::CutOffTheGroup, Fault::CutOffTheLan, Fault::LoseNode, Fault::LoseNodeAndLeader]).collect()
+    let of_nodes = [Fault::CutOffTheGroup, Fault::CutOffTheLan, Fault::LoseNode, Fault::LoseNodeAndLeader];
+    let partitions =
+        [Partition::None, Partition::Replicas, Partition::ReplicasAndTunnel, Partition::Lan, Partition::TwoTunnels];
+    let of_neighbours = [false, true]
+        .into_iter()
+        .flat_map(|is_cut_off| [Fault::LongTransaction { is_cut_off }, Fault::Flush { is_cut_off }])
+        .chain([Fault::RecreateUplink]);
+    at_steps.chain(of_nodes).chain(partitions.map(Fault::Outage)).chain(of_neighbours).collect()
 }
 
 pub fn random_faults_never_give_an_address_two_nodes(lab: &mut Lab) {
     let mut faults = all_faults();
-    let count = if holdfast_test_support::soak() { 500 } else { faults.len() };
+    let count = if soak() { 500 } else { faults.len() };
     let mut random = StdRng::seed_from_u64(seed());
     faults.shuffle(&mut random);
     lab.main_egress_on(1);
@@ -79,16 +113,22 @@ impl Run<'_> {
         match fault {
             Fault::Stop(step) | Fault::Kill(step) | Fault::KillLeader(step) => self.lead_to(step, victim),
             _ => {
+                if matches!(fault, Fault::Outage(_)) {
+                    self.lab.expect_witnesses(&NODES);
+                }
                 self.begin_on(victim);
                 // A replica that the last fault has restarted votes again by then.
                 self.lab.agent(victim).expect_renewals(if matches!(fault, Fault::LoseNodeAndLeader) { 4 } else { 0 });
                 // This chooses the moment between two heartbeats.
-                self.lab.witness.watch(self.random.random_range(0..100));
+                self.lab.observer.watch(self.random.random_range(0..100));
             }
         }
         let began = SystemTime::now();
         let lost = self.strike(fault, victim, leader);
         self.lab.revive();
+        if matches!(fault, Fault::Outage(_)) {
+            self.lab.expect_working_links();
+        }
         self.lab.replicas.expect_realised(&MAIN, |_| true);
         self.flows.expect_answers();
         if let Some(lost) = lost {
@@ -136,7 +176,7 @@ impl Run<'_> {
                 let cut = (heads || matches!(step, "sent" | "answered")).then(|| Cut::off_the_group(victim));
                 let lost = lab.expect_takeover(victim);
                 lab.agent(victim).process().go_on();
-                lab.witness.watch(RELAPSE_ROUNDS);
+                lab.observer.watch(RELAPSE_ROUNDS);
                 if let Some(cut) = cut {
                     cut.mend();
                 }
@@ -152,6 +192,10 @@ impl Run<'_> {
                 lab.replicas.describe();
                 return None;
             }
+            Fault::Outage(partition) => return self.outage(partition, victim),
+            Fault::LongTransaction { is_cut_off } => return self.long_transaction(victim, is_cut_off),
+            Fault::Flush { is_cut_off } => return self.flush(victim, is_cut_off),
+            Fault::RecreateUplink => return Some(self.recreate_uplink(victim)),
             Fault::CutOffTheGroup => Cut::off_the_group(victim),
             Fault::CutOffTheLan | Fault::LoseNode | Fault::LoseNodeAndLeader => Cut::off_the_lan(victim),
         };
@@ -163,21 +207,109 @@ impl Run<'_> {
         }
         let lost = lab.expect_takeover(victim);
         cut.mend();
-        lab.witness.watch(RELAPSE_ROUNDS);
+        lab.observer.watch(RELAPSE_ROUNDS);
         Some(lost)
+    }
+
+    fn outage(&mut self, partition: Partition, victim: u8) -> Option<SystemTime> {
+        let longest = if soak() { 8_000 } else { 2_500 };
+        let [before, during, after] = [(); 3].map(|()| Duration::from_millis(self.random.random_range(0..longest)));
+        let (begins_first, ends_last) = (self.random.random::<bool>(), self.random.random::<bool>());
+        println!("  for {before:?}, {during:?} and {after:?}; cut first: {begins_first}, mended last: {ends_last}");
+        let cut = || match partition {
+            Partition::None => vec![],
+            Partition::Replicas => vec![Cut::off_the_group(victim)],
+            Partition::ReplicasAndTunnel => vec![Cut::off_the_group(victim), Cut::off_the_tunnel(victim)],
+            Partition::Lan => vec![Cut::off_the_lan(victim)],
+            Partition::TwoTunnels => vec![Cut::off_the_tunnel(victim), Cut::off_the_tunnel(victim % 4 + 1)],
+        };
+        let lab = &mut *self.lab;
+        let lapses = lab.agent(victim).count("lease_lapses", "");
+        let early = begins_first.then(|| {
+            let cuts = cut();
+            lab.observer.watch_for(before);
+            cuts
+        });
+        lab.replicas.kill_all();
+        let mut cuts = early.unwrap_or_else(|| {
+            lab.observer.watch_for(before);
+            cut()
+        });
+        lab.observer.watch_for(during);
+        if !ends_last {
+            cuts.drain(..).for_each(Cut::mend);
+            lab.observer.watch_for(after);
+        }
+        lab.replicas.heal();
+        let is_lost = ends_last && !matches!(partition, Partition::None | Partition::TwoTunnels);
+        let lost = is_lost.then(|| lab.expect_takeover(victim));
+        cuts.into_iter().for_each(Cut::mend);
+        if matches!(partition, Partition::None) {
+            lab.agent(victim).expect_renewals(1);
+            assert_eq!(lab.agent(victim).count("lease_lapses", ""), lapses, "the witnesses keep the lease alive");
+        }
+        lost
+    }
+
+    fn long_transaction(&mut self, victim: u8, is_cut_off: bool) -> Option<SystemTime> {
+        let lab = &mut *self.lab;
+        if !is_cut_off {
+            let lapses = lab.agent(victim).count("lease_lapses", "");
+            hold_commit_mutex(victim, LEASE);
+            assert_eq!(lab.agent(victim).count("lease_lapses", ""), lapses, "a renewal needs no transaction");
+            return None;
+        }
+        // The agent gets its session back while it cannot commit the removal of the addresses that it has lost.
+        std::thread::scope(|scope| {
+            scope.spawn(|| hold_commit_mutex(victim, 2 * LEASE));
+            let cut = Cut::off_the_group(victim);
+            let lost = lab.expect_takeover(victim);
+            cut.mend();
+            Some(lost)
+        })
+    }
+
+    fn flush(&mut self, victim: u8, is_cut_off: bool) -> Option<SystemTime> {
+        let (lab, is_early) = (&mut *self.lab, self.random.random::<bool>());
+        let cut = is_cut_off.then(|| Cut::off_the_group(victim));
+        let mut lost = (is_cut_off && !is_early).then(|| lab.expect_takeover(victim));
+        if lost.is_some() {
+            until("the lapse removes the addresses", || Host::Node(victim).egress_addresses(), Vec::is_empty);
+        }
+        let repairs = lab.agent(victim).count("egress_repairs", "tables");
+        Host::Node(victim).shell(FLUSH);
+        let flushed = SystemTime::now();
+        until("the repair is counted", || lab.agent(victim).count("egress_repairs", "tables"), |it| *it > repairs);
+        if let Some(cut) = cut {
+            lost = lost.or_else(|| Some(lab.expect_takeover(victim)));
+            lab.observer.watch(RELAPSE_ROUNDS);
+            cut.mend();
+        }
+        excuse_leaks(lab, flushed);
+        lost
+    }
+
+    fn recreate_uplink(&mut self, victim: u8) -> SystemTime {
+        uplink::recreate(victim);
+        self.lab.expect_sessions();
+        self.lab.expect_working_links();
+        self.begin_on(victim);
+        self.lab.agent(victim).kill();
+        self.lab.expect_takeover(victim)
     }
 
     /// Notes the times of a fault that struck a Node while it carried the addresses.
     fn measure(&mut self, fault: Fault, victim: u8, began: SystemTime) {
         let (what, stays_on_lan) = match fault {
             Fault::Stop(step) | Fault::Kill(step) if !HEARTBEAT.contains(&step) => return,
+            Fault::Outage(_) | Fault::LongTransaction { .. } | Fault::Flush { .. } | Fault::RecreateUplink => return,
             Fault::LoseNodeAndLeader => ("Node and leader lost, until packets leave by the next Node", false),
             _ => {
                 ("Node lost, until packets leave by the next", !matches!(fault, Fault::CutOffTheLan | Fault::LoseNode))
             }
         };
         let (old, new): (Vec<_>, Vec<_>) =
-            self.lab.witness.since(began).into_iter().partition(|it| it.mac == mac(victim));
+            self.lab.observer.since(began).into_iter().partition(|it| it.mac == mac(victim));
         let first = |address| new.iter().find(|it| it.source == address && it.content == Content::Udp).map(|it| it.at);
         let flows_again = MAIN.into_iter().filter_map(first).max();
         let gone = old.last().filter(|_| stays_on_lan).map(|it| it.at);

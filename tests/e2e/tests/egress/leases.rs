@@ -6,7 +6,7 @@ use holdfast_e2e::clock::Clock;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::Host::Pod;
+use holdfast_e2e::lab::host::Host::{Node, Pod};
 use holdfast_e2e::lab::host::{MAIN, NODES, SECOND, SELECTED};
 use holdfast_e2e::lab::route::expect_sources;
 use holdfast_e2e::lab::wait::until;
@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 const KEEP: &str = "--lease-without-quorum=keep";
 
 fn lapses(lab: &mut Lab, node: u8) -> u64 {
-    lab.agent(node).metric("lease_lapses_total", "").expect("it counts them")
+    lab.agent(node).count("lease_lapses", "")
 }
 
 pub fn no_address_lapses_when_leaders_are_killed(lab: &mut Lab) {
@@ -31,7 +31,7 @@ pub fn no_address_lapses_when_leaders_are_killed(lab: &mut Lab) {
         lab.agent(2).expect_renewals(4);
         let leader = lab.replicas.group.leader();
         // This chooses the moment between two heartbeats.
-        lab.witness.watch(random.random_range(0..100));
+        lab.observer.watch(random.random_range(0..100));
         lab.replicas.kill(leader);
         let began = Instant::now();
         lab.replicas.describe();
@@ -51,6 +51,7 @@ pub fn without_a_quorum_addresses_are_dropped_or_kept(lab: &mut Lab) {
     for node in [1, 3] {
         lab.agent(node).start(&[KEEP], &[]);
     }
+    lab.agent(2).start(&["--lease-without-quorum=drop"], &[]);
     lab.expect_sessions();
     lab.main_egress_on(2);
     lab.objects.create_egress("second", &keepers, SECOND);
@@ -65,10 +66,11 @@ pub fn without_a_quorum_addresses_are_dropped_or_kept(lab: &mut Lab) {
     lab.expect_silence();
     let silent = SystemTime::now();
     until("the lapse is counted", || lapses(lab, 2), |it| *it > lapsed);
+    until("the addresses leave the link", || Node(2).egress_addresses(), Vec::is_empty);
     until("the agent is not ready", || lab.agent(2).get("/readyz"), |it| it.starts_with("HTTP/1.1 503"));
     let seconds = if soak() { 60 } else { 1 };
     for _ in 0..seconds {
-        lab.witness.watch(200);
+        lab.observer.watch(200);
     }
     lab.assert_silent(2, silent);
     kept.expect_no_loss();

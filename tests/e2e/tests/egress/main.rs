@@ -1,15 +1,22 @@
 //! The Egress gateway on a LAN of network namespaces (`lan/hosts`), checked by the packets on that LAN.
 //!
-//! The cases assert the order of events, and only print how long anything took.
+//! The cases assert the order of events. They assert a time only if the manual promises it, and then with slack.
 
 mod addresses;
 mod connections;
+mod explain;
 mod fencing;
+mod health;
 mod leases;
+mod neighbours;
+mod new_pods;
 mod operation;
+mod outages;
+mod ports;
 mod scale;
 mod selection;
 mod sources;
+mod transactions;
 
 use std::process::ExitCode;
 
@@ -30,24 +37,42 @@ fn main() -> ExitCode {
         case!(selection::the_older_of_two_egresses_wins),
         case!(selection::nothing_leaves_while_an_egress_is_unplaced),
         case!(selection::an_unknown_pod_passes_or_is_held),
+        case!(new_pods::no_short_job_has_a_wrong_source),
+        case!(new_pods::the_hold_of_an_unknown_source_expires),
+        case!(new_pods::no_waiting_request_hangs),
+        case!(new_pods::a_change_of_selection_lets_connections_finish_or_resets_them),
         case!(addresses::a_pod_uses_the_first_placed_address_of_its_family),
         case!(addresses::a_static_address_is_carried_by_the_one_node_that_has_it),
+        case!(addresses::no_other_node_blocks_or_captures_a_static_address),
         case!(addresses::an_address_that_a_foreign_host_answers_for_is_not_taken),
         case!(addresses::traffic_leaves_by_the_gateway_of_its_pool),
         case!(addresses::a_vlan_and_an_unknown_subnet_are_refused),
         case!(addresses::a_pool_does_not_take_a_static_address_from_its_node),
-        case!(addresses::a_refused_address_fails_alone_and_a_dead_link_withdraws_its_node),
+        case!(addresses::a_refused_address_fails_alone),
+        case!(health::a_node_that_passes_no_traffic_is_not_eligible),
+        case!(health::only_nodes_with_a_working_link_to_its_network_serve_a_pool),
+        case!(health::a_cordoned_node_hands_its_addresses_over_if_another_has_room),
         case!(connections::all_survive_a_drain),
         case!(connections::a_former_egress_node_forwards_no_reply),
-        case!(connections::those_that_have_their_own_port_survive_a_power_cut),
+        case!(connections::those_of_other_nodes_survive_a_power_cut),
         case!(connections::those_of_a_bridged_pod_within_its_lan_are_left_alone),
+        case!(ports::no_pod_receives_the_traffic_of_another_after_a_failover),
+        case!(ports::pods_keep_their_ports_if_the_agents_are_told_so),
         case!(operation::an_upgrade_moves_nothing_and_loses_no_packet),
         case!(operation::the_lease_of_a_restart_outlasts_its_leader),
-        case!(operation::an_agent_gives_up_if_cordoned_or_told_to),
+        case!(operation::an_agent_gives_up_if_told_to),
+        case!(operation::the_replicas_cap_the_lease_of_a_restart),
         case!(operation::other_marks_tables_and_ports_replace_the_former_ones),
         case!(operation::what_somebody_deletes_is_repaired),
         case!(operation::cleanup_and_uninstall_leave_a_node_as_it_was),
         case!(operation::verbs_and_metrics_show_what_is_realised),
+        case!(explain::it_names_the_source_the_ports_and_the_path),
+        case!(explain::it_says_why_a_destination_is_exempt),
+        case!(explain::the_list_and_the_status_count_the_selected_pods),
+        case!(transactions::a_node_whose_state_does_not_change_commits_none),
+        case!(transactions::pod_churn_does_not_starve_iptables_save),
+        case!(transactions::a_long_foreign_one_loses_no_packet),
+        case!(neighbours::their_marks_change_nothing_and_their_damage_is_repaired),
         case!(scale::many_egresses_rest_and_fail_over),
     ];
     let failover: &[Case<Lab>] = &[
@@ -56,7 +81,14 @@ fn main() -> ExitCode {
         case!(leases::a_kept_address_is_not_taken_while_its_node_answers),
         case!(leases::placements_stay_when_half_of_the_agents_vanish),
         case!(leases::wrong_clocks_lengthen_no_lease),
+        case!(outages::no_packet_is_lost_without_the_controller),
+        case!(outages::a_node_that_is_cut_off_alone_loses_its_addresses),
+        case!(outages::a_node_that_is_cut_off_during_an_outage_loses_its_addresses),
+        case!(outages::a_node_that_misses_the_end_of_an_outage_loses_its_addresses),
+        case!(outages::with_most_witnesses_dead_an_address_waits_for_an_operator),
         case!(fencing::random_faults_never_give_an_address_two_nodes),
+        // The replicas' watches back off after this, which would delay a later case.
+        case!(outages::a_leader_elected_without_the_api_server_keeps_traffic_going),
     ];
     lan::main(vec![Suite::new("traffic", traffic), Suite::new("failover", failover)])
 }

@@ -2,7 +2,6 @@
 
 use std::time::SystemTime;
 
-use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::Node;
@@ -11,7 +10,6 @@ use holdfast_e2e::lab::metrics::metric;
 use holdfast_e2e::lab::route::expect_sources;
 use holdfast_e2e::lab::wait::until;
 use holdfast_test_support::metrics::{Source, mismatches};
-use serde_json::json;
 
 pub fn an_upgrade_moves_nothing_and_loses_no_packet(lab: &mut Lab) {
     lab.main_egress_on(3);
@@ -47,24 +45,28 @@ pub fn the_lease_of_a_restart_outlasts_its_leader(lab: &mut Lab) {
     lab.expect_takeover(2);
 }
 
-pub fn an_agent_gives_up_if_cordoned_or_told_to(lab: &mut Lab) {
+pub fn an_agent_gives_up_if_told_to(lab: &mut Lab) {
     lab.agent(2).start(&["--restart-lease=0s"], &[]);
-    // The label shows when the leader has seen the change.
-    let cordon = json!({"metadata": {"labels": {"cordoned": "yes"}}, "spec": {"unschedulable": true}});
-    lab.objects.patch(Kind::Node, "node3", &cordon);
-    until("the leader sees it", || lab.replicas.nodes(), |all| all.iter().any(|it| it.labels.contains_key("cordoned")));
     lab.expect_sessions();
     lab.main_egress_on(2);
     let flows = Flows::to_partner(&SELECTED);
-    for node in [2, 3] {
-        lab.replicas.move_to("main", &MAIN, node);
-        lab.agent(node).terminate();
-        let ended = SystemTime::now();
-        lab.replicas.expect_realised(&MAIN, |carrier| carrier != node);
-        lab.revive();
-        flows.expect_answers();
-        lab.assert_silent(node, ended);
-    }
+    lab.agent(2).terminate();
+    let ended = SystemTime::now();
+    lab.replicas.expect_realised(&MAIN, |carrier| carrier != 2);
+    lab.revive();
+    flows.expect_answers();
+    lab.assert_silent(2, ended);
+}
+
+pub fn the_replicas_cap_the_lease_of_a_restart(lab: &mut Lab) {
+    lab.agent(2).start(&["--restart-lease=5m"], &[]);
+    lab.expect_sessions();
+    lab.main_egress_on(2);
+    lab.agent(2).terminate();
+    lab.replicas.expect_session(2, "restarting");
+    let session = lab.replicas.describe().sessions.into_iter().find(|it| it.node == "node2").expect("it has one");
+    // The default of `--egress-restart-lease`, and the leader's margin.
+    assert!((30_000..=65_000).contains(&session.lease_left_ms), "{session:?}");
 }
 
 pub fn what_somebody_deletes_is_repaired(lab: &mut Lab) {
@@ -117,6 +119,16 @@ pub fn cleanup_and_uninstall_leave_a_node_as_it_was(lab: &mut Lab) {
 fn changes(node: u8, before: &str) -> Vec<String> {
     // Listing a table fails if the agent deletes it meanwhile.
     let now = Node(node).shell("./show || true");
+    // A link that another case has re-created has a peer with another index, as in `eth0@if7`. A table that it has
+    // reloaded lacks the braces around single elements.
+    let plain = |text: &str| -> String {
+        let words = |line: &str| {
+            let words = line.split_whitespace().map(|word| word.split_once("@if").map_or(word, |(name, _)| name));
+            words.filter(|word| !matches!(*word, "{" | "}")).collect::<Vec<_>>().join(" ")
+        };
+        text.lines().map(words).collect::<Vec<_>>().join("\n")
+    };
+    let (now, before) = (plain(&now), &plain(before));
     let only_in = |one: &str, other: &str, sign: char| -> Vec<String> {
         let lines = one.lines().filter(|line| other.lines().all(|it| it != *line));
         lines.map(|line| format!("{sign} {}", line.trim())).collect()
@@ -154,6 +166,9 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
         ("conntrack_entries", "", 1),
         ("conntrack_entries_limit", "", 1),
         ("snat_failures_total", "", 0),
+        ("lease_extensions_total", "", 0),
+        ("egress_repairs_total", "", 0),
+        ("egress_unknown_pod_packets_total", "", 0),
     ] {
         let value = || lab.agent(2).metric(name, label);
         until(&format!("the agent's {name} {label} is {least} or more"), value, |it| *it >= Some(least));

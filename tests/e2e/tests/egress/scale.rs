@@ -9,14 +9,11 @@ use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::frame::Content;
-use holdfast_e2e::lab::host::{Host, NODES, PARTNER, V4, mac};
+use holdfast_e2e::lab::host::{Host, MANY, NODES, PARTNER, V4, mac, of_many};
 use holdfast_e2e::lab::route::Route;
 use holdfast_e2e::lab::wait::until;
 use holdfast_test_support::soak;
 use serde_json::json;
-
-/// The namespace that has the addresses of all these Pods.
-const PODS: Host = Host::Pod(2, 'b');
 
 /// An Egress and its Pod, which have the same name.
 struct Pair {
@@ -27,9 +24,8 @@ struct Pair {
 
 impl Pair {
     fn new(number: u32) -> Pair {
-        let after = |base: Ipv4Addr| IpAddr::V4(Ipv4Addr::from_bits(base.to_bits() + number));
-        let (pod, source) = (after(Ipv4Addr::new(10, 242, 4, 0)), after(Ipv4Addr::new(10, 88, 204, 0)));
-        Pair { name: format!("many-{number}"), pod, source }
+        let source = IpAddr::V4(Ipv4Addr::from_bits(Ipv4Addr::new(10, 88, 204, 0).to_bits() + number));
+        Pair { name: format!("many-{number}"), pod: of_many(number), source }
     }
 }
 
@@ -42,7 +38,7 @@ pub fn many_egresses_rest_and_fail_over(lab: &mut Lab) {
     let mut made = 0;
     for some in pairs.chunks(100) {
         for Pair { name, pod, source } in some {
-            lab.objects.create_pod(name, PODS, &[*pod]);
+            lab.objects.create_pod(name, MANY, &[*pod]);
             lab.objects.create_egress_with(name, &[name], json!({"externalIPPool": "many", "egressIP": source}));
         }
         made += some.len();
@@ -80,7 +76,7 @@ fn fullest_node<'a>(lab: &Lab, pairs: &'a [Pair]) -> (u8, Vec<&'a Pair>, Vec<&'a
 /// Loses a Node, and returns how long it takes until `moving` of its addresses flow again. The rest have no room, and
 /// wait until the Node is back.
 fn fail_over(lab: &mut Lab, victim: u8, lost: &[&Pair], moving: usize) -> Duration {
-    let route = Route::to(PODS, Host::Outside, PARTNER[V4]);
+    let route = Route::to(MANY, Host::Outside, PARTNER[V4]);
     let routes: Vec<Route> = lost.iter().map(|it| Route { binds: it.pod, ..route }).collect();
     let sources: Vec<IpAddr> = lost.iter().map(|it| it.source).collect();
     let flows = Flows::start(&routes, Duration::from_millis(100));
@@ -90,7 +86,7 @@ fn fail_over(lab: &mut Lab, victim: u8, lost: &[&Pair], moving: usize) -> Durati
     lab.agent(victim).kill();
     let firsts = || {
         let mut firsts = BTreeMap::new();
-        for frame in lab.witness.since(began).iter().filter(|it| it.content == Content::Udp && it.mac != mac(victim)) {
+        for frame in lab.observer.since(began).iter().filter(|it| it.content == Content::Udp && it.mac != mac(victim)) {
             firsts.entry(frame.source).or_insert(frame.at);
         }
         firsts
@@ -110,7 +106,7 @@ fn load_at_rest(lab: &mut Lab) -> String {
     processes.extend(NODES.map(|node| (Host::Node(node).to_string(), lab.agent(node).process().id())));
     let before: Vec<Duration> = processes.iter().map(|(_, id)| cpu_time(*id)).collect();
     let began = Instant::now();
-    lab.witness.watch(if soak() { 2000 } else { 400 });
+    lab.observer.watch(if soak() { 2000 } else { 400 });
     let shares = processes.iter().zip(before).map(|((name, id), before)| {
         format!("{name} {:.1} %", 100.0 * cpu_time(*id).saturating_sub(before).div_duration_f64(began.elapsed()))
     });

@@ -29,7 +29,7 @@ pub fn a_pod_that_is_no_longer_selected_loses_the_address(lab: &mut Lab) {
     for pod in SELECTED {
         let flows = flows_to_outside(pod);
         expect_all_from(pod, &flows, MAIN);
-        lab.objects.patch(Kind::Pod, &pod.to_string(), &json!({"metadata": {"labels": {"app": "other"}}}));
+        lab.objects.relabel(pod, "other");
         expect_all_from(pod, &flows, pod.usual_sources());
     }
     let by_namespace = json!({"podSelector": null, "namespaceSelector": {"matchLabels": {"team": "red"}}});
@@ -82,7 +82,7 @@ pub fn nothing_leaves_while_an_egress_is_unplaced(lab: &mut Lab) {
     let new = Flows::to_partner(&SELECTED);
     let count = || lab.agent(1).metric("egress_dropped_packets_total", "unplaced");
     until("the drops are counted", count, |it| *it > Some(dropped));
-    lab.witness.watch(50);
+    lab.observer.watch(50);
     assert!(new.sources().is_empty(), "the partner has heard from {:?}", new.sources());
     lab.objects.confine(&POOLS, None);
     lasting.expect_answers();
@@ -121,6 +121,6 @@ fn window(lab: &Lab, pod: Host) -> Duration {
     let began = SystemTime::now();
     lab.objects.create_pod(&pod.to_string(), pod, &pod.addresses());
     expect_sources(&[pod], MAIN);
-    let first = lab.witness.since(began).into_iter().find(|it| it.content == Content::Udp);
-    first.expect("the witness has seen it").at.duration_since(began).unwrap_or_default()
+    let first = lab.observer.since(began).into_iter().find(|it| it.content == Content::Udp);
+    first.expect("the observer has seen it").at.duration_since(began).unwrap_or_default()
 }

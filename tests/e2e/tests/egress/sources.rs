@@ -24,9 +24,9 @@ pub fn every_pod_leaves_by_every_node(lab: &mut Lab) {
             drop(until(&format!("{route:?} has an echo"), || route.ping(), Result::is_ok));
         }
         lab.objects.expect_assigned("main", node);
-        lab.witness.watch(10);
-        // This also shows that the witness sees all that it is to judge.
-        let frames = lab.witness.since(moved);
+        lab.observer.watch(10);
+        // This also shows that the observer sees all that it is to judge.
+        let frames = lab.observer.since(moved);
         for source in MAIN {
             for content in [Content::Claim, Content::Udp, Content::Tcp, Content::EchoRequest] {
                 let seen = frames.iter().any(|it| (it.mac, it.source, it.content) == (mac(node), source, content));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_e2e::cluster::nodes::{Cluster, NODES};
 use holdfast_e2e::cluster::replicas::{Replicas, manifests};
@@ -20,27 +20,67 @@ const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 const PORT: u16 = 7000;
 const PATIENCE: Duration = Duration::from_mins(2);
 const PAUSE: Duration = Duration::from_millis(500);
+/// By how much two failovers may differ, because a Node may take the leader with it. A restart lease lasts 60 s.
+const SLACK: Duration = Duration::from_secs(15);
 
-pub async fn an_egress_address_outlasts_a_drain_and_a_power_cut(replicas: &mut Replicas) {
+pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replicas: &mut Replicas) {
     turn_the_gateway_on(replicas);
     let mut outside = Outside::listen().await;
     replicas.cluster.apply(&pool_and_egress());
     let first = carrier(&replicas.cluster, None).await;
     replicas.cluster.apply(&[senders()]);
     outside.hears_from(NODES).await;
+    kube_proxy_serves_a_new_service(replicas, "nftables").await;
 
     replicas.holdfast(&format!("drain node{first}")).expect(0);
     let second = carrier(&replicas.cluster, Some(first)).await;
     outside.hears_from(NODES).await;
 
     replicas.holdfast(&format!("undrain node{first}")).expect(0);
-    replicas.cluster.cut_power(second);
-    carrier(&replicas.cluster, Some(second)).await;
-    outside.hears_from(NODES.into_iter().filter(|node| *node != second)).await;
+    let of_power_cut = lose(replicas, &mut outside, second).await;
+    replicas.cluster.power_on(second);
+    outside.hears_from(NODES).await;
+    replicas.all_ready();
+
+    for node in NODES {
+        replicas.cluster.use_iptables_mode(node);
+    }
+    kube_proxy_serves_a_new_service(replicas, "iptables").await;
+    outside.hears_from(NODES).await;
+
+    // Without a graceful node shutdown, the agent gets SIGTERM while the API still has its Pod running.
+    let third = carrier(&replicas.cluster, None).await;
+    let terminate = "agent=$(pgrep -f '^[^ ]*holdfast agent'); kill $agent; tail --pid=$agent -s 0.02 -f /dev/null";
+    replicas.cluster.on(third, terminate).expect(0);
+    let of_reboot = lose(replicas, &mut outside, third).await;
+    println!("traffic went on {of_power_cut:.1?} after a power cut, and {of_reboot:.1?} after SIGTERM and a power cut");
+    assert!(of_reboot < of_power_cut + SLACK, "a reboot costs more than a power cut");
 
     replicas.cluster.kube("delete deployment/sender");
-    replicas.cluster.power_on(second);
+    replicas.cluster.power_on(third);
     replicas.all_ready();
+}
+
+/// Cuts the power of the Egress Node, and returns how long it takes until the other Nodes' Pods are heard again.
+async fn lose(replicas: &mut Replicas, outside: &mut Outside, node: usize) -> Duration {
+    replicas.cluster.cut_power(node);
+    let began = Instant::now();
+    carrier(&replicas.cluster, Some(node)).await;
+    outside.hears_from(NODES.into_iter().filter(|it| *it != node)).await;
+    began.elapsed()
+}
+
+/// Creates another Service for the replicas, and waits until each Node has its rules in this mode, and reaches it.
+async fn kube_proxy_serves_a_new_service(replicas: &Replicas, mode: &str) {
+    let expose = ["expose", "service/holdfast", "--port=7601", &format!("--name={mode}"), "--labels=app=new"];
+    let address = replicas.kubectl(&[&expose[..], &["--output=jsonpath={.spec.clusterIP}"]].concat()).expect(0).out;
+    let rules = if mode == "iptables" { "iptables-save -t nat" } else { "nft list table ip kube-proxy" };
+    let script = format!("{rules} | grep -wF {address}; timeout 2 bash -c 'exec 3<> /dev/tcp/{address}/7601'");
+    for node in NODES {
+        let works = async || (replicas.cluster.on(node, &script).code == 0).then_some(());
+        eventually_within(PATIENCE, PAUSE, &format!("node{node} has the Service in {mode} mode"), works).await;
+    }
+    replicas.kubectl(&["delete", "service", mode]).expect(0);
 }
 
 fn turn_the_gateway_on(replicas: &Replicas) {

@@ -16,7 +16,7 @@ use holdfast_e2e::lan::{Case, Fixture};
 use holdfast_test_support::{credentials, http_get, run, soak};
 use serde_json::{Value, json};
 
-use crate::egress::an_egress_address_outlasts_a_drain_and_a_power_cut;
+use crate::egress::an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot;
 use crate::wait::eventually;
 
 const LAN: &str = "10.88.0.1/16";
@@ -32,8 +32,8 @@ pub const CASES: &[Case<Pods>] = &[
     case!(async a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted),
     case!(async known_pods_come_back_while_the_group_is_away),
     case!(async kills_of_agent_and_plugin_give_no_address_twice),
-    // This leaves the gateway on.
-    case!(async an_egress_address_outlasts_a_drain_and_a_power_cut),
+    // This leaves the gateway on, and kube-proxy in iptables mode.
+    case!(async an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot),
     case!(async nothing_is_left_when_all_pods_are_deleted),
 ];
 

@@ -1,16 +1,22 @@
 //! The agents of the last release with the replicas of this build, and the other way round.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use holdfast_e2e::case;
-use holdfast_e2e::cluster::runtime::Runtime;
-use holdfast_e2e::lab::Lab;
+use holdfast_e2e::cluster::runtime::{GROUP, Runtime};
+use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::{MAIN, NODES, SELECTED};
+use holdfast_e2e::lab::route::expect_sources;
+use holdfast_e2e::lab::{LEASE, Lab};
 use holdfast_e2e::lan::{self, Case, Suite};
 use holdfast_e2e::tools::released;
-use holdfast_test_support::binary;
+use holdfast_test_support::{binary, command, run};
+
+/// Keeps the cluster at the version of the release, so that its replicas can be rolled back.
+const HOLD: &str = "settings set --rules-hold 1";
 
 fn main() -> ExitCode {
     let ipam: &[Case<Runtime>] = &[case!(async pods_keep_their_addresses_in_every_mix)];
@@ -28,6 +34,11 @@ fn mixes() -> impl Iterator<Item = (PathBuf, PathBuf)> {
 }
 
 async fn pods_keep_their_addresses_in_every_mix(runtime: &mut Runtime) {
+    // This build has raised the version of the fixture's cluster, so the release founds another.
+    runtime.replica.stop();
+    fs::remove_dir_all(runtime.cluster.directory.join("standalone")).expect("removes");
+    runtime.restart_replica(&released(), &["--kubernetes=standalone"]);
+    run(command().args(HOLD.split(' ')).args(["--endpoints", GROUP])).expect(0);
     let mut sandboxes: Vec<(String, String)> = Vec::new();
     for (pod, (replica, agent)) in mixes().enumerate() {
         // While the replica is down, the agent answers from the journal of its predecessor. So far, the plugin is also
@@ -50,18 +61,16 @@ async fn pods_keep_their_addresses_in_every_mix(runtime: &mut Runtime) {
 }
 
 fn egress_ips_keep_their_node_and_fail_over_in_every_mix(lab: &mut Lab) {
+    found_with_the_release(lab);
     lab.main_egress_on(1);
     for (replicas, agents) in mixes() {
         let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
         replace_replicas(lab, &replicas);
         // Each agent takes over the fence and the lease that its predecessor has left in the kernel.
         for node in NODES {
-            if lab.agent(node).binary != agents {
-                lab.agent(node).binary.clone_from(&agents);
-                lab.agent(node).terminate();
-                lab.revive();
-                lab.agent(node).expect_renewals(1);
-            }
+            replace_agent(lab, node, &agents);
+            // New connections pass between agents of both builds.
+            expect_sources(&SELECTED, MAIN);
         }
         flows.expect_no_loss();
         assert_eq!(lab.replicas.placements(), placed);
@@ -73,6 +82,55 @@ fn egress_ips_keep_their_node_and_fail_over_in_every_mix(lab: &mut Lab) {
             lab.replicas.move_to("main", &MAIN, 1);
         }
     }
+    assert!(lab.replicas.witnesses().is_empty(), "cluster version 1 has no witnesses");
+    only_new_agents_are_witnesses(lab);
+}
+
+/// Ends the hold after the last mix, and rolls one agent back. That one knows no witnesses, so its lease ends with the
+/// controller.
+fn only_new_agents_are_witnesses(lab: &mut Lab) {
+    let flows = Flows::to_partner(&SELECTED);
+    lab.replicas.holdfast("settings set --rules-hold 0");
+    lab.expect_witnesses(&NODES);
+    replace_agent(lab, 4, &released());
+    lab.expect_witnesses(&[1, 2, 3]);
+    lab.replicas.kill_all();
+    lab.observer.watch_for(2 * LEASE);
+    lab.revive();
+    flows.expect_no_loss();
+
+    lab.replicas.move_to("main", &MAIN, 4);
+    flows.expect_answers();
+    lab.replicas.kill_all();
+    lab.expect_silence();
+    let cut = Cut::off_the_group(4);
+    lab.replicas.heal();
+    let lost = lab.expect_takeover(4);
+    cut.mend();
+    lab.expect_sessions();
+    flows.expect_answers();
+    lab.assert_silent(4, lost);
+}
+
+fn replace_agent(lab: &mut Lab, node: u8, build: &Path) {
+    if lab.agent(node).binary != build {
+        build.clone_into(&mut lab.agent(node).binary);
+        lab.agent(node).terminate();
+        lab.revive();
+        lab.agent(node).expect_renewals(1);
+    }
+}
+
+/// Replaces the lab's cluster, whose version this build has raised.
+fn found_with_the_release(lab: &mut Lab) {
+    lab.reset_nodes();
+    for at in 0..3 {
+        lab.replicas.kill(at);
+        fs::remove_dir_all(lab.replicas.group.data(at)).expect("removes");
+    }
+    lab.replicas.group.binary = released();
+    lab.heal();
+    lab.replicas.holdfast(HOLD);
 }
 
 fn replace_replicas(lab: &mut Lab, build: &Path) {

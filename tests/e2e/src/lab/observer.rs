@@ -2,18 +2,18 @@
 
 use std::io::IoSliceMut;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use nix::sys::socket::{self, AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockProtocol, SockType, sockopt};
 use nix::sys::time::TimeSpec;
 
 use super::frame::{Frame, question};
-use super::host::MAIN;
+use super::host::{MAIN, is_of_pools};
 use super::ticker::Ticker;
 use super::wait::as_soon_as;
 
 /// It listens at the router's port with one socket, so the frames are in the order of their arrival.
-pub struct Witness(Ticker<State>);
+pub struct Observer(Ticker<State>);
 
 struct State {
     socket: OwnedFd,
@@ -23,10 +23,10 @@ struct State {
     frames: Vec<Frame>,
 }
 
-impl Witness {
+impl Observer {
     pub const PAUSE: Duration = Duration::from_millis(5);
 
-    pub fn start() -> Witness {
+    pub fn start() -> Observer {
         let mut lan = nix::ifaddrs::getifaddrs().expect("Linux lists them").filter(|it| it.interface_name == "lan");
         let lan = lan.find_map(|it| it.address?.as_link_addr().copied()).expect("the LAN exists");
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -37,8 +37,8 @@ impl Witness {
         socket::setsockopt(&socket, sockopt::RcvBufForce, &(64 << 20)).expect("root may set it");
         socket::setsockopt(&socket, sockopt::ReceiveTimestampns, &true).expect("Linux has it");
         let questions = MAIN.map(question);
-        let state = State { socket, questions, pause: Witness::PAUSE, rounds: 0, frames: Vec::new() };
-        Witness(Ticker::start(state, State::round))
+        let state = State { socket, questions, pause: Observer::PAUSE, rounds: 0, frames: Vec::new() };
+        Observer(Ticker::start(state, State::round))
     }
 
     pub fn ask_every(&self, pause: Duration) {
@@ -48,8 +48,26 @@ impl Witness {
     /// Waits until it has asked this many more times, and returns the frames of that time.
     pub fn watch(&self, rounds: u64) -> Vec<Frame> {
         let (began, last) = (SystemTime::now(), self.0.state().rounds + rounds);
-        as_soon_as("the witness asks", || self.0.state().rounds >= last);
+        as_soon_as("the observer asks", || self.0.state().rounds >= last);
         self.since(began)
+    }
+
+    /// Goes on asking for a time in which something must not happen.
+    pub fn watch_for(&self, length: Duration) {
+        let began = Instant::now();
+        while began.elapsed() < length {
+            let last = self.0.state().rounds + 10;
+            as_soon_as("the observer asks", || self.0.state().rounds >= last);
+        }
+    }
+
+    /// Returns the frames that have left for the partner without an Egress address, and forgets them.
+    pub fn take_leaks(&self) -> Vec<Frame> {
+        let mut state = self.0.state();
+        state.receive();
+        let (others, leaks) = state.frames.iter().partition(|it| is_of_pools(it.source));
+        state.frames = others;
+        leaks
     }
 
     /// The frames that have arrived after a moment.

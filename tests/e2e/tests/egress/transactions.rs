@@ -1,0 +1,130 @@
+//! The agent beside programs that use nftables heavily.
+
+use std::fmt::Write;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use holdfast_e2e::harness::Kind;
+use holdfast_e2e::lab::flows::Flows;
+use holdfast_e2e::lab::host::Host::{Node, Outside, Pod};
+use holdfast_e2e::lab::host::{MAIN, MANY, MEMORY, NODES, SECOND, SELECTED, V4, of_many};
+use holdfast_e2e::lab::nftables::{generation, hold_commit_mutex};
+use holdfast_e2e::lab::route::{Route, expect_sources};
+use holdfast_e2e::lab::wait::until;
+use holdfast_e2e::lab::{LEASE, Lab};
+
+/// Waits until the transactions of the last change are over, and returns the generation of each Node.
+fn settled_generations(lab: &mut Lab) -> [u32; 4] {
+    let around_renewals = || {
+        let before = NODES.map(generation);
+        lab.agent(1).expect_renewals(5);
+        (before, NODES.map(generation))
+    };
+    until("no Node commits transactions", around_renewals, |(before, after)| before == after).1
+}
+
+pub fn a_node_whose_state_does_not_change_commits_none(lab: &mut Lab) {
+    lab.main_egress_on(3);
+    lab.expect_witnesses(&NODES);
+    let flows = Flows::to_partner(&SELECTED);
+    let before = settled_generations(lab);
+    lab.agent(3).expect_renewals(8);
+    assert_eq!(NODES.map(generation), before, "at rest");
+
+    let leader = lab.replicas.group.leader();
+    lab.replicas.kill(leader);
+    lab.replicas.describe();
+    lab.revive();
+    lab.agent(3).expect_renewals(4);
+    assert_eq!(NODES.map(generation), before, "after an election");
+    flows.expect_no_loss();
+
+    // The first placement could be on any Node.
+    let pod = Pod(1, 'b');
+    lab.objects.create_egress("second", &[pod.to_string(), "new".to_owned()], SECOND);
+    lab.replicas.move_to("second", &SECOND, 1);
+    expect_sources(&[pod], SECOND);
+    let before = settled_generations(lab);
+    lab.objects.create_pod("new", MANY, &[of_many(1)]);
+    Route::of_many(1, Outside.addresses()[V4]).expect_udp_source(SECOND[V4]);
+    lab.replicas.move_to("second", &SECOND, 2);
+    expect_sources(&[pod], SECOND);
+    lab.objects.delete(Kind::Pod, "new");
+    lab.agent(3).expect_renewals(4);
+    let after = NODES.map(generation);
+    assert!(after[0] != before[0] && after[1] != before[1], "the generations do not show changes: {after:?}");
+    assert_eq!(after[2..], before[2..], "the changes concerned neither node3 nor node4");
+}
+
+/// iptables-nft restarts its dump whenever the generation changes.
+pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
+    const SERVICES: usize = 5_000;
+    const PODS: u32 = 20;
+    let names: Vec<String> = (0..PODS).map(|number| format!("churn-{number}")).collect();
+    lab.objects.create_egress("main", &[&names[..], &[Pod(2, 'a').to_string()]].concat(), MAIN);
+    lab.replicas.move_to("main", &MAIN, 2);
+    expect_sources(&[Pod(2, 'a')], MAIN);
+    let file = format!("{MEMORY}/services");
+    std::fs::write(&file, rules_of_kube_proxy(SERVICES)).expect("writes");
+    lab.change(Node(2), &format!("timeout 60 iptables-nft-restore < {file}"), "nft delete table ip nat");
+    let save = || {
+        let began = Instant::now();
+        let saved = Node(2).shell("timeout 25 iptables-nft-save -t nat | grep -c '^:KUBE-SVC-' || true");
+        assert_eq!(saved.trim(), SERVICES.to_string(), "iptables-save has not ended in {:?}", began.elapsed());
+        began.elapsed()
+    };
+    let alone = save();
+
+    let (flows, created) = (Flows::to_partner(&[Pod(2, 'a')]), AtomicU32::new(0));
+    let beside = std::thread::scope(|scope| {
+        let saves = scope.spawn(|| {
+            until("the churn has begun", || created.load(Ordering::Relaxed), |it| *it >= PODS);
+            [save(), save()]
+        });
+        while !saves.is_finished() {
+            let number = created.fetch_add(1, Ordering::Relaxed);
+            let name = &names[(number % PODS) as usize];
+            lab.objects.delete(Kind::Pod, name);
+            lab.objects.create_pod(name, MANY, &[of_many(number % 1000 + 1)]);
+            lab.observer.watch(10);
+        }
+        saves.join().expect("iptables-save ends")
+    });
+    let created = created.into_inner();
+    println!("iptables-save took {alone:.1?} alone, and {beside:.1?} while {created} Pods came and went");
+    Route::of_many((created - 1) % 1000 + 1, Outside.addresses()[V4]).expect_udp_source(MAIN[V4]);
+    flows.expect_no_loss();
+}
+
+/// The table `nat` of kube-proxy in iptables mode, for Services with three endpoints each.
+fn rules_of_kube_proxy(services: usize) -> String {
+    let (mut chains, mut rules) = ("*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n".to_owned(), String::new());
+    let mut add = |chain: &str, text: &str| writeln!(chains, ":{chain} - [0:0]").and(writeln!(rules, "{text}"));
+    for number in 0..services {
+        let (service, host) = (format!("KUBE-SVC-{number}"), format!("{}.{}", number / 250, number % 250));
+        let comment = format!("-m comment --comment default/service-{number}");
+        let rule = format!("-A KUBE-SERVICES -d 10.97.{host}/32 -p tcp {comment} -m tcp --dport 80 -j {service}");
+        add(&service, &rule).expect("writing to a string cannot fail");
+        for third in 1..=3 {
+            let (endpoint, address) = (format!("KUBE-SEP-{number}-{third}"), format!("10.{third}.{host}"));
+            let three = [
+                format!("-A {service} {comment} -m statistic --mode random --probability 0.3 -j {endpoint}"),
+                format!("-A {endpoint} -s {address}/32 {comment} -j KUBE-MARK-MASQ"),
+                format!("-A {endpoint} -p tcp {comment} -m tcp -j DNAT --to-destination {address}:80"),
+            ];
+            add(&endpoint, &three.join("\n")).expect("writing to a string cannot fail");
+        }
+    }
+    chains + &rules + "COMMIT\n"
+}
+
+pub fn a_long_foreign_one_loses_no_packet(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
+    let lapses = lab.agent(2).count("lease_lapses", "");
+    let held = hold_commit_mutex(2, LEASE + Duration::from_secs(1));
+    println!("another program held the commit mutex for {held:.1?}");
+    lab.agent(2).expect_renewals(2);
+    flows.expect_no_loss();
+    assert_eq!((lab.agent(2).count("lease_lapses", ""), lab.replicas.placements()), (lapses, placed));
+}
