@@ -1,6 +1,7 @@
 //! A process that ends without closing its store.
 
 use std::env;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use holdfast_statemachine::{Entry, PoolKind};
 use crate::fixture::{apply_all, entry, grant, open, put_pool, release};
 
 const DIR: &str = "HOLDFAST_TEST_CRASH_DIR";
+const SIGABRT: i32 = 6;
 
 fn entries() -> Vec<Entry> {
     let mut all = vec![entry(1, vec![put_pool(PoolKind::IpPool, 0)])];
@@ -19,10 +21,10 @@ fn entries() -> Vec<Entry> {
     all
 }
 
-/// Not a test of its own: the process that crashes.
 #[test]
+#[ignore = "the child process of the test below"]
 fn crashing() {
-    let Some(dir) = env::var_os(DIR) else { return };
+    let dir = env::var_os(DIR).expect("the parent test names the directory");
     let store = open(Path::new(&dir));
     let all = entries();
     let (flushed, rest) = all.split_at(1_000);
@@ -37,11 +39,11 @@ fn after_a_crash_the_store_is_that_of_one_entry_and_goes_on_from_it() {
     let (root, clean) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let dir = root.path().join("state");
     let crashed = Command::new(env::current_exe().unwrap())
-        .args(["--exact", "crash::crashing", "--nocapture"])
+        .args(["--ignored", "--exact", "crash::crashing", "--nocapture"])
         .env(DIR, &dir)
         .output()
         .unwrap();
-    assert!(!crashed.status.success());
+    assert_eq!(crashed.status.signal(), Some(SIGABRT), "{crashed:?}");
 
     let store = Arc::new(open(&dir));
     let position = String::from_utf8(store.position().expect("it was flushed")).unwrap();
