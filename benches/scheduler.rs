@@ -18,7 +18,7 @@ const LOST_LOAD: u32 = 250;
 
 fn node(ready: bool, capacity: u32) -> NodeInput {
     let life = if ready { Life::Live } else { Life::NotReady };
-    NodeInput { labels: [].into(), life, drained: false, capacity: Some(capacity) }
+    NodeInput { labels: [].into(), life, drained: false, excluded: [].into(), capacity: Some(capacity) }
 }
 
 fn ip(i: u32) -> IpAddr {

@@ -1,5 +1,6 @@
 //! The change feed: one record for each revision. `watch` streams it, and the history keeps it.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -268,6 +269,18 @@ pub enum Event {
         /// The Node.
         node: Name,
     },
+    /// The witness sets changed: R23.2.
+    Witnesses {
+        /// The members of the current set.
+        nodes: Vec<Name>,
+    },
+    /// The exclusions of a Node changed: R23.6.
+    Excluded {
+        /// The Node.
+        node: Name,
+        /// The ExternalIPPools for which it is not eligible now. Empty if it has no exclusions any more.
+        pools: BTreeSet<Name>,
+    },
 }
 
 /// Why an Egress address moved or left its Node.
@@ -295,4 +308,6 @@ pub enum MoveReason {
     AddressGone,
     /// Its Node is without an agent: R22.10.
     NoAgent,
+    /// Its Node is excluded from its pool: R23.9.
+    NodeExcluded,
 }

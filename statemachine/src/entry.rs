@@ -14,7 +14,8 @@ use crate::command::{
     Unpin,
 };
 use crate::object::Source;
-use crate::session::PutSessions;
+use crate::session::{PutExclusions, PutSessions};
+use crate::witness::Witnesses;
 
 /// One entry of the log. A replica applies it whole: R1.1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +101,11 @@ pub enum Action {
     Detach(Detach),
     /// Begins, changes or ends sessions of agents. Only a leader proposes it, because fencing rests on it.
     PutSessions(PutSessions),
-    /// Changes nothing. Rules 2 bring it in, for the tests of upgrades.
+    /// Replaces the witness sets, from rules 2 on. Only a leader proposes it, because fencing rests on it.
+    PutWitnesses(Witnesses),
+    /// Sets the pools for which Nodes are not eligible, from rules 2 on. Only a leader proposes it.
+    PutExclusions(PutExclusions),
+    /// Changes nothing. Rules 3 bring it in, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark(crate::next_rules::Remark),
 }
@@ -133,6 +138,8 @@ impl Action {
             Action::Rebalance(_)
             | Action::PutSettings(_)
             | Action::PutSessions(_)
+            | Action::PutWitnesses(_)
+            | Action::PutExclusions(_)
             | Action::Sweep(_)
             | Action::Adopt(_)
             | Action::RaiseRules(_) => String::new(),

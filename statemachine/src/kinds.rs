@@ -4,7 +4,7 @@
 //! To add a kind, add a line to `row_kinds` with the next free tag, its row type to `row`, its layout to `layouts`,
 //! what is derived from it to `ledger::derived`, and its message to the contract. The compiler names every other place.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
@@ -20,8 +20,9 @@ use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
     OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
-use crate::session::{Life, Liveness, Session};
+use crate::session::{ExclusionRow, Life, Liveness, Session};
 use crate::settings::{Policy, Settings};
+use crate::witness::Witnesses;
 use crate::{Name, Rules};
 
 /// A kind of row: where its rows are among the tables, and what its keys and rows are among those of all kinds.
@@ -250,6 +251,10 @@ row_kinds! {
     18 Liveness(()) livenesses: Liveness in BTreeMap;
     /// The sessions of agents, by Node.
     19 Session(Name) sessions: Session in BTreeMap;
+    /// The witness sets, from rules 2 on.
+    20 Witnesses(()) all_witnesses: Witnesses in BTreeMap;
+    /// The pools for which a Node is not eligible, by Node, from rules 2 on.
+    21 Exclusion(Name) exclusions: ExclusionRow in BTreeMap;
 }
 
 impl Tables {
@@ -280,6 +285,11 @@ impl Tables {
             Life::Away if self.settings().policy == Policy::ConsistentHash => Life::Live,
             life => life,
         })
+    }
+
+    /// The pools from which a Node is excluded, if it has exclusions and they count: R23.8.
+    pub fn excluded(&self, node: &str) -> Option<&BTreeSet<Name>> {
+        self.exclusions.get(node).filter(|_| self.liveness() != Liveness::Kubelet).map(|row| &row.pools)
     }
 
     /// The rest of an Egress's declaration. It is empty if there is none.

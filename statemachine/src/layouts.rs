@@ -17,8 +17,9 @@ use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
     OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
-use crate::session::{Liveness, Session};
+use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
+use crate::witness::Witnesses;
 
 /// How rows of a kind are written and read.
 pub(crate) trait Layouts: Serialize + DeserializeOwned {
@@ -72,7 +73,7 @@ layouts! {
     #[cfg(not(feature = "next-rules"))]
     PoolUse: 1;
     #[cfg(feature = "next-rules")]
-    PoolUse: 2, formerly 1 as PoolUse1;
+    PoolUse: 3, formerly 1 as PoolUse1;
     RetiredRow: 1;
     GrantRow: 1;
     CoolingRow: 1;
@@ -89,9 +90,11 @@ layouts! {
     AttachmentRow: 1;
     Liveness: 1;
     Session: 1;
+    Witnesses: 2;
+    ExclusionRow: 2;
 }
 
-/// Version 1 of the layout of [`PoolUse`]: that of a build without rules 2.
+/// Version 1 of the layout of [`PoolUse`]: that of a build without rules 3.
 #[cfg(feature = "next-rules")]
 #[derive(Serialize, serde::Deserialize)]
 struct PoolUse1 {

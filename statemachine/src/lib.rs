@@ -11,8 +11,8 @@
 //!
 //! The files build on each other in this order, and none names a later one: `address`; `object`, `holder`, `mode`,
 //! `settings`, `stamp`; `barred`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
-//! `session`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space` and `scheduler`,
-//! `ledger`, and `store`.
+//! `session`, `witness`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space` and
+//! `scheduler`, `ledger`, and `store`.
 
 pub mod address;
 pub mod adopt;
@@ -46,6 +46,7 @@ mod settings;
 mod stamp;
 pub mod store;
 mod waiting;
+pub mod witness;
 
 pub use address::{Family, Range};
 pub use adopt::Adopt;

@@ -1,4 +1,4 @@
-//! Rules 2, as they could be: a command and a layout of a row, for the tests of upgrades.
+//! Rules 3, as they could be: a command and a layout of a row, for the tests of upgrades.
 //!
 //! A build with the feature `next-rules` stands for the release after this one. No other build has any of this.
 

@@ -469,6 +469,8 @@ pub enum Ineligible {
     },
     /// Its agent has no active session: R22.10, R22.11.
     NoAgent,
+    /// It is excluded from the pool: R23.9.
+    Excluded,
 }
 
 impl fmt::Display for Ineligible {
@@ -479,6 +481,7 @@ impl fmt::Display for Ineligible {
             Ineligible::NotLinux => f.write_str("NotLinux"),
             Ineligible::SelectorMismatch => f.write_str("SelectorMismatch"),
             Ineligible::Drained => f.write_str("Drained"),
+            Ineligible::Excluded => f.write_str("Excluded"),
             Ineligible::AtCapacity { carried, capacity } => {
                 write!(f, "AtCapacity {carried}/{capacity}")
             }

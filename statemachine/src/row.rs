@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 pub use crate::attachment::{AgentRow, AttachmentRow};
 pub use crate::holder::{Holder, PodRef};
 pub use crate::object::{PoolId, PoolKind};
-pub use crate::session::{Liveness, Session};
+pub use crate::session::{ExclusionRow, Liveness, Session};
 pub use crate::settings::{Policy, Settings};
 pub use crate::stamp::Stamp;
+pub use crate::witness::Witnesses;
 
 use crate::command::{Kubelet, PutPool, ReserveSpec, Retention};
 use crate::conflict::Conflict;

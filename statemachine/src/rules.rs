@@ -16,12 +16,12 @@ use crate::entry::{Action, Command};
 use crate::outcome::Rejection;
 
 /// The highest number that this build knows.
-pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 2 } else { 1 };
+pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 3 } else { 2 };
 
-/// With rules 2, a named owner's address comes from the last of the pools that it names, instead of the first.
+/// With rules 3, a named owner's address comes from the last of the pools that it names, instead of the first.
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
-    in_force >= 2
+    in_force >= 3
 }
 
 /// Refuses a command that belongs to a number above the one in force.
@@ -84,8 +84,10 @@ impl Action {
             Action::Attach(_) => ("Attach", 1),
             Action::Detach(_) => ("Detach", 1),
             Action::PutSessions(_) => ("PutSessions", 1),
+            Action::PutWitnesses(_) => ("PutWitnesses", 2),
+            Action::PutExclusions(_) => ("PutExclusions", 2),
             #[cfg(feature = "next-rules")]
-            Action::Remark(_) => ("Remark", 2),
+            Action::Remark(_) => ("Remark", 3),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The sessions of agents that carry Egress addresses, and which Nodes are live by them: page 22 of `docs/rules`.
+//! Also the pools from which a Node is excluded: page 23.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,28 @@ pub struct PutSessions {
 impl PutSessions {
     /// How many sessions one command names at most. With [`Session::HOLDS_MAX`], this keeps it below 1 MiB.
     pub const MAX: usize = 32;
+}
+
+/// See [`Action::PutExclusions`](crate::Action::PutExclusions).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutExclusions {
+    /// At most [`PutExclusions::MAX`] Nodes, each with the names of the ExternalIPPools for which it is not eligible.
+    /// An empty set removes the Node's row. The rows of other Nodes stay.
+    pub nodes: Vec<(Name, BTreeSet<Name>)>,
+}
+
+impl PutExclusions {
+    /// How many Nodes one command names at most. With [`PutExclusions::POOLS_MAX`], this keeps it below 1 MiB.
+    pub const MAX: usize = 32;
+    /// How many pools one Node is excluded from at most.
+    pub const POOLS_MAX: usize = 64;
+}
+
+/// The ExternalIPPools for which a Node is not eligible: R23.5.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExclusionRow {
+    /// Their names. There is at least one.
+    pub pools: BTreeSet<Name>,
 }
 
 /// What every leader must know of the lease of a Node's agent: R22.1.

@@ -13,7 +13,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 type Label = [(&'static str, String); 1];
 
 /// Their counters exist from the start, because Prometheus sees no increase in the first sample of a series.
-const MOVE_REASONS: [MoveReason; 11] = [
+const MOVE_REASONS: [MoveReason; 12] = [
     MoveReason::Homeless,
     MoveReason::NodeNotReady,
     MoveReason::NodeGone,
@@ -25,6 +25,7 @@ const MOVE_REASONS: [MoveReason; 11] = [
     MoveReason::Recomputed,
     MoveReason::AddressGone,
     MoveReason::NoAgent,
+    MoveReason::NodeExcluded,
 ];
 
 /// What a replica has counted and timed since its start. Histograms are in seconds.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_raft::{Error, Node, NodeConfig, Phase, Role, Timings};
 use holdfast_statemachine::command::{Kubelet, PutNode};
+use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::{Action, Command, Source};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -131,6 +132,7 @@ impl Cluster {
         let mut cluster = Cluster::tuned(count, tune);
         cluster.start_all().await;
         cluster.ready().await;
+        cluster.at_newest_version().await;
         cluster
     }
 
@@ -143,6 +145,7 @@ impl Cluster {
         }
         cluster.start_all().await;
         cluster.ready().await;
+        cluster.at_newest_version().await;
         cluster
     }
 
@@ -195,6 +198,18 @@ impl Cluster {
     pub async fn ready(&self) {
         for replica in self.replicas.values() {
             replica.node.ready(soon()).await.expect("the replica gets ready");
+        }
+    }
+
+    /// Waits for the entry with which a new cluster raises its version, so that it does not come in the middle of a test.
+    pub async fn at_newest_version(&self) {
+        for replica in self.replicas.values() {
+            let mut revision = replica.node.subscribe();
+            let raised = revision.wait_for(|_| replica.node.store().meta().rules == NEWEST);
+            tokio::time::timeout_at(soon().into(), raised)
+                .await
+                .expect("it is raised in time")
+                .expect("the replica is running");
         }
     }
 

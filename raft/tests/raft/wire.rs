@@ -247,5 +247,5 @@ async fn rules_meant_for_another_term_are_not_raised_and_stop_no_replica() {
     assert!(matches!(proposed.outcomes[..], [Err(Rejection::StaleTerm { meant: 0, .. })]), "{proposed:?}");
     cluster.agree().await;
     let rules = cluster.node(&leader).status().await.rules;
-    assert_eq!((rules.in_force, rules.known), (1, NEWEST));
+    assert_eq!((rules.in_force, rules.known), (NEWEST, NEWEST));
 }

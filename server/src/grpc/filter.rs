@@ -115,6 +115,7 @@ fn nodes_of(event: &Event) -> [Option<&Name>; 2] {
         | Event::SessionBegun { node, .. }
         | Event::SessionChanged { node, .. }
         | Event::SessionEnded { node }
+        | Event::Excluded { node, .. }
         | Event::AgentAccepted { node, .. }
         | Event::AgentRemoved { node } => [Some(node), None],
         Event::Attached { id, .. } | Event::Detached { id, .. } => [Some(&id.node), None],

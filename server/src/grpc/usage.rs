@@ -134,10 +134,11 @@ fn by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTree
 }
 
 /// Each reason, and whether it holds. The first that does is the last test of R11.1 that any Node gets to.
-fn reasons(nodes: &Explanation) -> [(&'static str, bool); 8] {
+fn reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
     [
         ("NotChosen", nodes.eligible > 0),
         ("AtCapacity", nodes.at_capacity > 0),
+        ("Excluded", nodes.excluded > 0),
         ("Drained", nodes.drained > 0),
         ("SelectorMismatch", nodes.selector_mismatch > 0),
         ("NotLinux", nodes.not_linux > 0),

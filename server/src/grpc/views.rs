@@ -296,6 +296,7 @@ pub fn unplaced(nodes: &Explanation) -> String {
         (nodes.not_linux, "NotLinux"),
         (nodes.selector_mismatch, "SelectorMismatch"),
         (nodes.drained, "Drained"),
+        (nodes.excluded, "Excluded"),
         (nodes.at_capacity, "AtCapacity"),
         (nodes.eligible, "NotOnRing"),
     ];

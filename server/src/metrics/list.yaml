@@ -369,13 +369,13 @@
       panel: Capacity of each Node
     - name: unplaced_egress_addresses
       help: Egress addresses that are granted and on no Node, by the last test that any Node gets to
-      labels: {reason: [NoNode, NotReady, NoAgent, NotLinux, SelectorMismatch, Drained, AtCapacity, NotChosen]}
+      labels: {reason: [NoNode, NotReady, NoAgent, NotLinux, SelectorMismatch, Drained, Excluded, AtCapacity, NotChosen]}
       panel: Addresses on no Node
     - name: egress_moves_total
       help: Egress addresses that came to a Node, went to another, or lost theirs
       labels:
         reason: [Homeless, NodeNotReady, NoAgent, NodeGone, NodeMismatch, OverCapacity, NodeDrained, Pin, Rebalance,
-          Recomputed, AddressGone]
+          Recomputed, AddressGone, NodeExcluded]
       panel: Moves
   alerts:
     - name: HoldfastEgressWithoutNode

@@ -1,5 +1,6 @@
 //! Changes of the ledger.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_api::v1;
@@ -156,6 +157,7 @@ fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
         Event::SessionBegun { node, .. } => of_node(it, node, "SessionBegun"),
         Event::SessionChanged { node, .. } => of_node(it, node, "SessionChanged"),
         Event::SessionEnded { node } => of_node(it, node, "SessionEnded"),
+        Event::Excluded { node, .. } => of_node(it, node, "Excluded"),
         Event::Attached { address, id, pod } => attached(it, id, *address, pod),
         Event::Detached { id, had } => detached(it, id, had.as_ref()),
         Event::Retired { pool, .. } => {
@@ -169,6 +171,7 @@ fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
         }
         Event::Settings => "Settings",
         Event::Liveness(_) => "Liveness",
+        Event::Witnesses { .. } => "Witnesses",
         Event::AdoptionBegun { .. } => "AdoptionBegun",
         Event::AdoptionEnded { .. } => "AdoptionEnded",
         Event::Rules { .. } => "Rules",
@@ -185,11 +188,27 @@ fn why(reason: MoveReason) -> &'static str {
         MoveReason::NodeMismatch => "its Node no longer matches the pool",
         MoveReason::OverCapacity => "its Node may carry fewer",
         MoveReason::NodeDrained => "its Node is drained",
+        MoveReason::NodeExcluded => "its Node is excluded from the pool",
         MoveReason::Pin => "pinned",
         MoveReason::Rebalance => "rebalanced",
         MoveReason::Recomputed => "recomputed",
         MoveReason::AddressGone => "the address is no longer its own",
     }
+}
+
+fn witnesses(nodes: &[Name]) -> String {
+    if nodes.is_empty() {
+        return "no Node is a witness".to_owned();
+    }
+    format!("the witnesses are {}", nodes.join(", "))
+}
+
+fn excluded(node: &Name, pools: &BTreeSet<Name>) -> String {
+    if pools.is_empty() {
+        return format!("Node {node} is no longer excluded from any ExternalIPPool");
+    }
+    let pools: Vec<&str> = pools.iter().map(Name::as_str).collect();
+    format!("Node {node} is excluded from ExternalIPPool {}", pools.join(", "))
 }
 
 /// What changed.
@@ -245,6 +264,8 @@ fn text(event: &Event) -> String {
         Event::SessionBegun { node, session } => format!("the session of Node {node} began: {}", terms(session)),
         Event::SessionChanged { node, session } => format!("the session of Node {node} changed: {}", terms(session)),
         Event::SessionEnded { node } => format!("the session of Node {node} ended"),
+        Event::Witnesses { nodes } => witnesses(nodes),
+        Event::Excluded { node, pools } => excluded(node, pools),
         Event::Liveness(Liveness::Kubelet) => "a Node is now live if it is ready".to_owned(),
         Event::Liveness(Liveness::Session) => "a Node is now live if it has an active session".to_owned(),
         Event::Liveness(Liveness::Both) => "a Node is now live if it is ready and has an active session".to_owned(),

@@ -97,7 +97,9 @@ impl Ledger {
             Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
                 ("holdfast-ipam", "Antrea's agents give Pods their addresses")
             }
-            Action::PutSessions(_) => ("the Egress gateway", "Antrea's agents carry Egress addresses"),
+            Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
+                ("the Egress gateway", "Antrea's agents carry Egress addresses")
+            }
             _ => return Ok(()),
         };
         Err(Rejection::Mode { mode: Mode::Antrea, what: what.into(), why: why.into() })

@@ -4,7 +4,7 @@
 //! this file; from the commands down to the rows, the others are:
 //!
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`, `settings`, `sweep`,
-//!   `observe`, `adopt`, `agents`, `attachments`, `sessions`;
+//!   `observe`, `adopt`, `agents`, `attachments`, `sessions`, `witnesses`, `exclusions`;
 //! - what follows from them: `work` on a reservation, with `plan` and `retention`, which decide it; `waiting`;
 //! - addresses: `tenants` says whose pools they may come from, `search` finds them, `holding` grants and frees them;
 //! - rows: `state` changes them and what is `derived`, and can take both back;
@@ -17,6 +17,7 @@ mod blocks;
 mod check;
 mod derived;
 mod egresses;
+mod exclusions;
 mod grants;
 mod holding;
 mod identities;
@@ -40,6 +41,7 @@ mod sweep;
 mod tenants;
 mod views;
 mod waiting;
+mod witnesses;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +86,7 @@ pub struct Ledger {
     changes: Vec<Change>,
     /// Notes on addresses that the command being applied gave: R4.17.
     noted: Vec<(OwnerKey, IpAddr, Note)>,
-    /// For each Node, the latest command of the entry that changed it or its session: R11.23.
+    /// For each Node, the latest command of the entry that changed it, its session or its exclusions: R11.23.
     node_causes: BTreeMap<Name, Cause>,
     /// The latest entry may have left work to the next.
     unfinished: bool,
@@ -315,6 +317,8 @@ impl Ledger {
             Action::Attach(attach) => self.attach(source, attach),
             Action::Detach(detach) => self.detach(detach),
             Action::PutSessions(put) => self.put_sessions(put),
+            Action::PutWitnesses(put) => self.put_witnesses(put),
+            Action::PutExclusions(put) => self.put_exclusions(put),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => Ok(Outcome::default()),
         }

@@ -30,3 +30,11 @@ pub(super) fn may_end(kind: &str, owner: &OwnerRef, recorded: &Source, asking: &
 pub(super) fn not_held(held_by_uid: Option<Name>, revision: Option<Revision>) -> Outcome {
     Outcome { notes: vec![Note::NotHeld { held_by_uid, revision }], ..Outcome::default() }
 }
+
+/// Refuses a field that has more than `most` of a unit.
+pub(super) fn at_most(field: &str, count: usize, most: usize, unit: &str) -> Result<(), Rejection> {
+    if count > most {
+        return Err(malformed(field, &format!("{count} {unit}"), &format!("at most {most} {unit}")));
+    }
+    Ok(())
+}

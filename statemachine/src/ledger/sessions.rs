@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Ledger;
 use super::agents::TEXT_MAX;
 use super::nodes::check_node_name;
-use super::refusals::malformed;
+use super::refusals::at_most;
 use crate::Name;
 use crate::change::Event;
 use crate::outcome::{Outcome, Rejection};
@@ -13,12 +13,6 @@ use crate::session::{Liveness, PutSessions, Session, SessionState};
 
 /// R22.6
 fn check_bounds(put: &PutSessions) -> Result<(), Rejection> {
-    let at_most = |field: &str, count: usize, most: usize, unit: &str| {
-        if count > most {
-            return Err(malformed(field, &format!("{count} {unit}"), &format!("at most {most} {unit}")));
-        }
-        Ok(())
-    };
     at_most("sessions", put.sessions.len(), PutSessions::MAX, "sessions")?;
     for (node, session) in &put.sessions {
         check_node_name("node", node)?;

@@ -1,6 +1,6 @@
 //! Whether the scheduler agrees with itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Scheduler;
 use crate::settings::Policy;
@@ -14,7 +14,7 @@ impl Scheduler {
         for (id, ring) in self.rings.iter() {
             wrong.extend(ring.check(&self.nodes, |node| node.capacity(self.default_capacity)));
             let pools = self.pools.iter().filter(|(_, pool)| pool.ring == Some(id)).count();
-            let unready = self.nodes.iter().filter(|(_, node)| node.is_unready_for(&ring.selector)).count();
+            let unready = self.nodes.iter().filter(|(_, node)| node.is_unready_for(&ring.key)).count();
             let listed = self.nodes.iter().filter(|(_, node)| node.unready_in.contains(&id)).count();
             if (unready, listed) != (ring.unready as usize, unready) {
                 wrong.push(format!("a ring counts {} Nodes that are not ready of {unready}", ring.unready));
@@ -24,6 +24,7 @@ impl Scheduler {
             }
         }
         self.check_seats(&mut wrong);
+        self.check_exclusions(&mut wrong);
         let is_placed = match self.policy {
             Policy::ConsistentHash => !self.stale,
             _ => self.dirty.is_empty() && self.awake.is_empty(),
@@ -77,12 +78,28 @@ impl Scheduler {
     fn check_seats(&self, wrong: &mut Vec<String>) {
         for (_, node) in self.nodes.iter() {
             let seats: BTreeSet<u32> = node.seats.iter().map(|seat| seat.ring).collect();
-            let fits = self.rings.iter().filter(|(_, ring)| node.fails(Some(&ring.selector)).is_none());
+            let fits = self.rings.iter().filter(|(_, ring)| node.fits(&ring.key));
             if !seats.iter().copied().eq(fits.map(|(id, _)| id)) || seats.len() != node.seats.len() {
                 wrong.push(format!("{} is not in the rings where it belongs", node.name));
             }
             if node.input.is_none() && node.on.is_empty() {
                 wrong.push(format!("{} is gone and still known", node.name));
+            }
+        }
+    }
+
+    fn check_exclusions(&self, wrong: &mut Vec<String>) {
+        let mut counts = BTreeMap::new();
+        for pool in self.nodes.iter().flat_map(|(_, node)| &node.input).flat_map(|input| &input.excluded) {
+            *counts.entry(pool.clone()).or_default() += 1;
+        }
+        if counts != self.exclusions {
+            wrong.push("the counts of exclusions are not those of the Nodes".to_owned());
+        }
+        for (_, pool) in self.pools.iter() {
+            let key = pool.ring.map(|ring| &self.rings[ring].key);
+            if key.is_some_and(|key| *key != self.ring_key(&pool.name, &key.selector)) {
+                wrong.push(format!("{} has the wrong ring for its exclusions", pool.name));
             }
         }
     }

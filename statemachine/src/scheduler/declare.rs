@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use super::Scheduler;
 use super::address::{Address, AddressInput, Egress, Order, Pool};
 use super::circle;
-use super::node::{LARGEST_CAPACITY, Node, NodeInput, Seat};
+use super::node::{LARGEST_CAPACITY, Node, NodeInput, RingKey, Seat};
 use super::ring::Ring;
 use crate::Name;
 use crate::command::Selector;
@@ -72,29 +72,45 @@ impl Scheduler {
     pub fn put_node(&mut self, name: &Name, input: NodeInput) {
         let input = NodeInput { capacity: input.capacity.map(|own| own.min(LARGEST_CAPACITY)), ..input };
         let id = self.node_id(name);
-        let node = &mut self.nodes[id];
-        if node.input.as_ref() == Some(&input) {
-            return;
+        if self.nodes[id].input.as_ref() != Some(&input) {
+            self.set_input(id, Some(input));
         }
-        node.input = Some(input);
-        self.node_changed(id);
     }
 
     /// The Node is gone.
     pub fn remove_node(&mut self, name: &str) {
         let Some(&id) = self.node_ids.get(name) else { return };
-        self.nodes[id].input = None;
-        self.node_changed(id);
+        self.set_input(id, None);
         self.forget_if_gone(id);
+    }
+
+    /// Replaces what is declared of a Node. A pool gets its own ring with its first exclusion, and loses it with its last.
+    fn set_input(&mut self, id: u32, input: Option<NodeInput>) {
+        let now = input.as_ref().map(|input| input.excluded.clone()).unwrap_or_default();
+        let before =
+            std::mem::replace(&mut self.nodes[id].input, input).map(|input| input.excluded).unwrap_or_default();
+        self.node_changed(id);
+        for pool in now.symmetric_difference(&before) {
+            let count = self.exclusions.remove(pool).unwrap_or(0);
+            let count = if now.contains(pool) { count + 1 } else { count - 1 };
+            if count > 0 {
+                self.exclusions.insert(pool.clone(), count);
+            }
+            if let Some(ring) = self.pool_ids.get(pool).and_then(|pool| self.pools[*pool].ring) {
+                let selector = self.rings[ring].key.selector.clone();
+                self.put_pool(pool, &selector);
+            }
+        }
     }
 
     /// Declares a pool with its selector.
     pub fn put_pool(&mut self, name: &Name, selector: &Selector) {
         let pool = self.pool_id(name);
-        if self.pools[pool].ring.is_some_and(|ring| self.rings[ring].selector == *selector) {
+        let key = self.ring_key(name, selector);
+        if self.pools[pool].ring.is_some_and(|ring| self.rings[ring].key == key) {
             return;
         }
-        let ring = self.ring_id(selector);
+        let ring = self.ring_id(&key);
         self.move_pool(pool, Some(ring));
     }
 
@@ -201,7 +217,7 @@ impl Scheduler {
         let mut recovered = Vec::new();
         for (ring_id, ring) in self.rings.iter_mut() {
             let was_disrupted = ring.is_disrupted(self.unready_share);
-            let unready = self.nodes[id].is_unready_for(&ring.selector);
+            let unready = self.nodes[id].is_unready_for(&ring.key);
             match (unready, self.nodes[id].unready_in.iter().position(|of| *of == ring_id)) {
                 (true, None) => {
                     self.nodes[id].unready_in.push(ring_id);
@@ -213,7 +229,7 @@ impl Scheduler {
                 }
                 _ => {}
             }
-            let fits = self.nodes[id].fails(Some(&ring.selector)).is_none();
+            let fits = self.nodes[id].fits(&ring.key);
             let at = self.nodes[id].seats.iter().position(|seat| seat.ring == ring_id);
             match at {
                 None if fits => {
@@ -303,20 +319,19 @@ impl Scheduler {
         id
     }
 
-    fn ring_id(&mut self, selector: &Selector) -> u32 {
-        if let Some(id) = self.ring_ids.get(selector) {
+    fn ring_id(&mut self, key: &RingKey) -> u32 {
+        if let Some(id) = self.ring_ids.get(key) {
             return *id;
         }
-        let id = self.rings.insert(Ring::new(selector.clone()));
-        self.ring_ids.insert(selector.clone(), id);
-        let fits = |node: &Node| node.fails(Some(selector)).is_none();
-        let members: Vec<u32> = self.nodes.iter().filter(|(_, node)| fits(node)).map(|(id, _)| id).collect();
+        let id = self.rings.insert(Ring::new(key.clone()));
+        self.ring_ids.insert(key.clone(), id);
+        let members: Vec<u32> = self.nodes.iter().filter(|(_, node)| node.fits(key)).map(|(id, _)| id).collect();
         for node in members {
             let room = self.nodes[node].load() < self.nodes[node].capacity(self.default_capacity);
             let seat = self.rings[id].join(node, &self.nodes, room);
             self.nodes[node].seats.push(Seat { ring: id, seat });
         }
-        for (_, node) in self.nodes.iter_mut().filter(|(_, node)| node.is_unready_for(selector)) {
+        for (_, node) in self.nodes.iter_mut().filter(|(_, node)| node.is_unready_for(key)) {
             node.unready_in.push(id);
             self.rings[id].unready += 1;
         }
@@ -347,7 +362,7 @@ impl Scheduler {
             return;
         }
         let ring = self.rings.remove(id);
-        self.ring_ids.remove(&ring.selector);
+        self.ring_ids.remove(&ring.key);
         self.awake.remove(&id);
         for (_, node) in self.nodes.iter_mut() {
             node.seats.retain(|seat| seat.ring != id);

@@ -19,6 +19,8 @@ pub struct Explanation {
     pub selector_mismatch: u32,
     /// Nodes that are drained.
     pub drained: u32,
+    /// Nodes that are excluded from the pool.
+    pub excluded: u32,
     /// Nodes without room.
     pub at_capacity: u32,
     /// Nodes that pass every test. An address can be without a Node all the same, if each point of these Nodes belongs
@@ -48,6 +50,7 @@ impl Scheduler {
                 Some(Ineligible::NotLinux) => &mut explanation.not_linux,
                 Some(Ineligible::SelectorMismatch) => &mut explanation.selector_mismatch,
                 Some(Ineligible::Drained) => &mut explanation.drained,
+                Some(Ineligible::Excluded) => &mut explanation.excluded,
                 Some(Ineligible::AtCapacity { .. }) => &mut explanation.at_capacity,
             } += 1;
             explanation.nodes.push((name.clone(), why));
@@ -58,8 +61,8 @@ impl Scheduler {
     /// The first test that a Node fails for an address: R11.1.
     pub(super) fn ineligible(&self, address: u32, node: u32) -> Option<Ineligible> {
         let (id, node) = (node, &self.nodes[node]);
-        let selector = self.ring_of(address).map(|ring| &self.rings[ring].selector);
-        if let Some(why) = node.fails(selector) {
+        let selector = self.ring_of(address).map(|ring| &self.rings[ring].key.selector);
+        if let Some(why) = node.fails(selector, Some(self.pool_of(address))) {
             return Some(why);
         }
         let (carried, capacity) = (node.load(), node.capacity(self.default_capacity));

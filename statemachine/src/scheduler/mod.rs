@@ -5,9 +5,9 @@
 //! revisions. What it decides depends on what is declared and on the placements, but not on the order in which it
 //! learned of them. So a scheduler that is rebuilt from rows decides as the one that it replaces.
 //!
-//! Pools with equal selectors share a ring. All work is proportional to what changed. A Node that joins, leaves, fills
-//! up or gets room again touches its own points of its rings, and an address costs a search that sees only Nodes with
-//! room.
+//! Pools with equal selectors share a ring, except that a pool from which any Node is excluded has its own. All work is
+//! proportional to what changed. A Node that joins, leaves, fills up or gets room again touches its own points of its
+//! rings, and an address costs a search that sees only Nodes with room.
 //!
 //! `declare` takes in what changed, `place` and `recompute` decide what follows, and `operate` does what operators ask
 //! for.
@@ -37,7 +37,7 @@ pub use self::explanation::Explanation;
 pub use self::node::NodeInput;
 
 use self::address::{Address, Egress, Order, Pool};
-use self::node::{LARGEST_CAPACITY, Node};
+use self::node::{LARGEST_CAPACITY, Node, RingKey};
 use self::ring::Ring;
 use self::slab::Slab;
 use crate::Name;
@@ -59,7 +59,9 @@ pub struct Scheduler {
     pools: Slab<Pool>,
     pool_ids: Lookup<Name>,
     rings: Slab<Ring>,
-    ring_ids: BTreeMap<Selector, u32>,
+    ring_ids: BTreeMap<RingKey, u32>,
+    /// How many Nodes are excluded from each pool, declared or not. No count is 0.
+    exclusions: BTreeMap<Name, u32>,
     egresses: Slab<Egress>,
     egress_ids: Lookup<Name>,
     addresses: Slab<Address>,
@@ -97,6 +99,7 @@ impl Scheduler {
             pool_ids: Lookup::default(),
             rings: Slab::new(),
             ring_ids: BTreeMap::new(),
+            exclusions: BTreeMap::new(),
             egresses: Slab::new(),
             egress_ids: Lookup::default(),
             addresses: Slab::new(),
@@ -187,6 +190,15 @@ impl Scheduler {
     /// The ring of an address's pool, if the pool is declared.
     fn ring_of(&self, address: u32) -> Option<u32> {
         self.pools[self.addresses[address].pool].ring
+    }
+
+    fn pool_of(&self, address: u32) -> &Name {
+        &self.pools[self.addresses[address].pool].name
+    }
+
+    /// The key of the ring to which a pool with this selector belongs now.
+    fn ring_key(&self, pool: &Name, selector: &Selector) -> RingKey {
+        RingKey { selector: selector.clone(), pool: self.exclusions.contains_key(pool).then(|| pool.clone()) }
     }
 
     /// The Nodes that carry another address of the same Egress.

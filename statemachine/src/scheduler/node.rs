@@ -1,6 +1,6 @@
 //! A Node, as the scheduler knows it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::circle;
 use crate::Name;
@@ -21,6 +21,8 @@ pub struct NodeInput {
     pub life: Life,
     /// Whether an operator drained it.
     pub drained: bool,
+    /// The pools for which it is not eligible.
+    pub excluded: BTreeSet<Name>,
     /// How many addresses it may carry, clamped to 0..=255. `None` if the default counts.
     pub capacity: Option<u32>,
 }
@@ -39,6 +41,15 @@ pub(super) struct Node {
     pub seats: Vec<Seat>,
     /// The rings in which it would be if it were ready.
     pub unready_in: Vec<u32>,
+}
+
+/// What decides which Nodes are in a ring. Pools with equal keys share one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RingKey {
+    pub selector: Selector,
+    /// The ring's only pool, while any Node is excluded from it. So a further exclusion touches one Node's points, and
+    /// does not build another ring.
+    pub pool: Option<Name>,
 }
 
 /// A Node's place in a ring.
@@ -75,16 +86,16 @@ impl Node {
     }
 
     /// The first test that it fails for a pool with this selector, capacity left aside: R11.1. An unknown pool has no
-    /// selector, and matches no Node.
-    pub fn fails(&self, selector: Option<&Selector>) -> Option<Ineligible> {
+    /// selector, and matches no Node. `pool` is its name, which may be omitted if no Node is excluded from it.
+    pub fn fails(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
         match self.life() {
-            Some(Life::Live) => self.fails_if_live(selector),
+            Some(Life::Live) => self.fails_if_live(selector, pool),
             Some(Life::NotReady) | None => Some(Ineligible::NotReady),
             Some(Life::Away | Life::NoAgent) => Some(Ineligible::NoAgent),
         }
     }
 
-    fn fails_if_live(&self, selector: Option<&Selector>) -> Option<Ineligible> {
+    fn fails_if_live(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
         let Some(input) = &self.input else { return Some(Ineligible::NotReady) };
         if input.labels.get("kubernetes.io/os").is_some_and(|os| &**os != "linux") {
             return Some(Ineligible::NotLinux);
@@ -92,25 +103,35 @@ impl Node {
         if !selector.is_some_and(|selector| selector.matches(&input.labels)) {
             return Some(Ineligible::SelectorMismatch);
         }
-        input.drained.then_some(Ineligible::Drained)
+        if input.drained {
+            return Some(Ineligible::Drained);
+        }
+        pool.is_some_and(|pool| input.excluded.contains(pool)).then_some(Ineligible::Excluded)
     }
 
-    /// Whether it fails only because it is not ready, for a pool with this selector and capacity left aside.
-    pub fn is_unready_for(&self, selector: &Selector) -> bool {
-        self.life() == Some(Life::NotReady) && self.fails_if_live(Some(selector)).is_none()
+    /// Whether it belongs in the ring with this key.
+    pub fn fits(&self, key: &RingKey) -> bool {
+        self.fails(Some(&key.selector), key.pool.as_ref()).is_none()
     }
 
-    /// Why an address of a pool with this selector can no longer be on it: R11.10. With `unready_stays`, it does not
-    /// matter whether the Node is ready.
-    pub fn refuses(&self, selector: &Selector, unready_stays: bool) -> Option<MoveReason> {
+    /// Whether it fails only because it is not ready, for the pools of this ring and capacity left aside.
+    pub fn is_unready_for(&self, key: &RingKey) -> bool {
+        self.life() == Some(Life::NotReady) && self.fails_if_live(Some(&key.selector), key.pool.as_ref()).is_none()
+    }
+
+    /// Why an address of this pool, with this selector, can no longer be on it: R11.10. With `unready_stays`, it does
+    /// not matter whether the Node is ready.
+    pub fn refuses(&self, selector: &Selector, pool: &Name, unready_stays: bool) -> Option<MoveReason> {
         let Some(input) = &self.input else { return Some(MoveReason::NodeGone) };
         let stays = input.life == Life::Away || (input.life == Life::NotReady && unready_stays);
-        let fails = if stays { self.fails_if_live(Some(selector)) } else { self.fails(Some(selector)) };
+        let (selector, pool) = (Some(selector), Some(pool));
+        let fails = if stays { self.fails_if_live(selector, pool) } else { self.fails(selector, pool) };
         Some(match fails? {
             Ineligible::NotReady => MoveReason::NodeNotReady,
             Ineligible::NoAgent => MoveReason::NoAgent,
             Ineligible::NotLinux | Ineligible::SelectorMismatch => MoveReason::NodeMismatch,
             Ineligible::Drained => MoveReason::NodeDrained,
+            Ineligible::Excluded => MoveReason::NodeExcluded,
             Ineligible::AtCapacity { .. } => MoveReason::OverCapacity,
         })
     }

@@ -50,11 +50,11 @@ impl Scheduler {
 
     /// Why an address can no longer be on this Node, capacity left aside: R11.10, R11.24, R11.37.
     pub(super) fn impossible(&self, address: u32, node: u32) -> Option<MoveReason> {
-        let node = &self.nodes[node];
-        let Some(ring_id) = self.ring_of(address) else { return node.refuses(&Selector::default(), false) };
+        let (node, pool) = (&self.nodes[node], self.pool_of(address));
+        let Some(ring_id) = self.ring_of(address) else { return node.refuses(&Selector::default(), pool, false) };
         let ring = &self.rings[ring_id];
         let stays = self.policy != Policy::ConsistentHash && ring.is_disrupted(self.unready_share);
-        if node.sits_in(ring_id) { None } else { node.refuses(&ring.selector, stays) }
+        if node.sits_in(ring_id) { None } else { node.refuses(&ring.key.selector, pool, stays) }
     }
 
     /// Whether an address stays on a Node that is not ready, because too many of its pool's Nodes are not: R11.24,

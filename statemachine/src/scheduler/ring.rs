@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use super::address::Order;
 use super::circle::{Circle, Insertion, Removal};
 use super::levels::Levels;
-use super::node::Node;
+use super::node::{Node, RingKey};
 use super::slab::Slab;
-use crate::command::Selector;
 
-/// The Nodes that pass all tests for a selector but that of capacity. They are its *members*, each with its points.
+/// The Nodes that pass all tests for a key but that of capacity. They are its *members*, each with its points.
 #[derive(Clone, Debug)]
 pub(super) struct Ring {
-    pub selector: Selector,
-    /// How many pools have this selector.
+    pub key: RingKey,
+    /// How many pools have this key.
     pub pools: u32,
     /// Nodes that would be members if they were ready.
     pub unready: u32,
@@ -38,9 +37,9 @@ struct Member {
 }
 
 impl Ring {
-    pub fn new(selector: Selector) -> Ring {
+    pub fn new(key: RingKey) -> Ring {
         Ring {
-            selector,
+            key,
             pools: 0,
             unready: 0,
             homeless: BTreeMap::new(),
@@ -218,10 +217,16 @@ mod tests {
     #[test]
     fn both_ways_to_the_first_of_a_level_agree() {
         let mut nodes = Slab::new();
-        let mut ring = Ring::new(Selector::default());
+        let mut ring = Ring::new(RingKey::default());
         for i in 0..200 {
             let mut node = Node::new(format!("node-{i}").into());
-            node.input = Some(NodeInput { labels: [].into(), life: Life::Live, drained: false, capacity: None });
+            node.input = Some(NodeInput {
+                labels: [].into(),
+                life: Life::Live,
+                drained: false,
+                excluded: [].into(),
+                capacity: None,
+            });
             node.on = if i % 40 == 0 { Vec::new() } else { vec![0] };
             let id = nodes.insert(node);
             ring.join(id, &nodes, true);

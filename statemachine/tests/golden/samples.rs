@@ -21,7 +21,8 @@ use holdfast_statemachine::row::{
     LostPod, LostRow, NodeRow, OrdinalRow, Pending, PlacementRow, PodRef, Policy, PoolId, PoolKind, PoolRow, PoolUse,
     PoolUser, PoolWork, ReservationRow, Retained, RetiredRow, Settings, Stamp,
 };
-use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
+use holdfast_statemachine::session::{ExclusionRow, Liveness, PutExclusions, PutSessions, Session, SessionState};
+use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 use holdfast_statemachine::{Action, Barred, Command, Entry, Family, Key, Name, Range, Row};
 
 /// How many variants there are, by a list that the compiler holds to be complete.
@@ -37,11 +38,11 @@ macro_rules! variants {
 variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::PoolUse(..), Key::Retired(..),
     Key::Grant(..), Key::Cooling(..), Key::Reservation(..), Key::Ordinal(..), Key::Egress(..), Key::EgressRest(..),
     Key::Placement(..), Key::Node(..), Key::Adoption(..), Key::PoolWork(..), Key::Lost(..), Key::Agent(..),
-    Key::Attachment(..), Key::Liveness(..), Key::Session(..));
+    Key::Attachment(..), Key::Liveness(..), Key::Session(..), Key::Witnesses(..), Key::Exclusion(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
     Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
-    Row::Attachment(..), Row::Liveness(..), Row::Session(..));
+    Row::Attachment(..), Row::Liveness(..), Row::Session(..), Row::Witnesses(..), Row::Exclusion(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -50,7 +51,7 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::Pin(..), Action::Unpin(..), Action::Rebalance(..), Action::PutSettings(..), Action::Sweep(..),
     Action::Observe(..), Action::Adopt(..), Action::RaiseRules(..), Action::Fence(..), Action::LosePod(..),
     Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..),
-    Action::PutSessions(..));
+    Action::PutSessions(..), Action::PutWitnesses(..), Action::PutExclusions(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
@@ -58,10 +59,12 @@ variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }
     Event::AdoptionBegun { .. }, Event::Conflict(..), Event::AdoptionEnded { .. }, Event::Rules { .. },
     Event::PodLost { .. }, Event::PodsEnded { .. }, Event::Fenced { .. }, Event::AgentAccepted { .. },
     Event::AgentRemoved { .. }, Event::Attached { .. }, Event::Detached { .. }, Event::Liveness(..),
-    Event::SessionBegun { .. }, Event::SessionChanged { .. }, Event::SessionEnded { .. });
+    Event::SessionBegun { .. }, Event::SessionChanged { .. }, Event::SessionEnded { .. }, Event::Witnesses { .. },
+    Event::Excluded { .. });
 variants!(REASONS, MoveReason: MoveReason::Homeless, MoveReason::NodeNotReady, MoveReason::NodeGone,
     MoveReason::NodeMismatch, MoveReason::OverCapacity, MoveReason::NodeDrained, MoveReason::Pin,
-    MoveReason::Rebalance, MoveReason::Recomputed, MoveReason::AddressGone, MoveReason::NoAgent);
+    MoveReason::Rebalance, MoveReason::Recomputed, MoveReason::AddressGone, MoveReason::NoAgent,
+    MoveReason::NodeExcluded);
 variants!(NOTES, Note: Note::NotHeld { .. }, Note::WasCooling { .. }, Note::WasHeadroom { .. },
     Note::CapacityClamped { .. }, Note::LeftAlone { .. }, Note::Retired { .. },
     Note::Conflict(..));
@@ -81,7 +84,7 @@ variants!(CONFLICTS, ConflictReason: ConflictReason::Held { .. }, ConflictReason
     ConflictReason::OrdinalHolds { .. }, ConflictReason::PodBound { .. }, ConflictReason::OrdinalBound { .. },
     ConflictReason::OwnerHolds { .. }, ConflictReason::Refused { .. }, ConflictReason::Revoked { .. });
 variants!(INELIGIBLE, Ineligible: Ineligible::NotReady, Ineligible::NotLinux, Ineligible::SelectorMismatch,
-    Ineligible::Drained, Ineligible::AtCapacity { .. }, Ineligible::NoAgent);
+    Ineligible::Drained, Ineligible::AtCapacity { .. }, Ineligible::NoAgent, Ineligible::Excluded);
 variants!(WAITINGS, Waiting: Waiting::UnknownPool { .. }, Waiting::Exhausted { .. }, Waiting::NoBlock { .. },
     Waiting::AddressHeld { .. }, Waiting::AddressOutside { .. }, Waiting::FixedAddressMissing { .. },
     Waiting::PoolOverlap { .. }, Waiting::RangeStillHeld { .. }, Waiting::NotAdopted,
@@ -205,6 +208,8 @@ pub fn keys() -> Vec<Key> {
         Key::Attachment(attachment()),
         Key::Liveness(()),
         Key::Session(n("node-1")),
+        Key::Witnesses(()),
+        Key::Exclusion(n("node-1")),
     ]
 }
 
@@ -237,9 +242,18 @@ fn session(state: SessionState) -> Session {
     Session { boot: n("b1"), lease: 3_000, state }
 }
 
-pub fn rows() -> Vec<Row> {
-    let waiting = || Some((4, Waiting::UnknownPool { pools: vec![ip_pool()] }));
-    let settings = |policy| Settings {
+fn witnesses() -> Witnesses {
+    let member = Witness { node: n("node-1"), node_uid: n("u1"), machine: n("m1"), boot: n("b1") };
+    let set = WitnessSet { generation: 4, lease: 3_000, key: [0xab; 32], members: vec![member] };
+    Witnesses { cluster: 0x0123_4567_89ab_cdef, sets: vec![set] }
+}
+
+fn excluded_pools() -> BTreeSet<Name> {
+    [n("blue"), n("green")].into()
+}
+
+fn settings(policy: Policy) -> Settings {
+    Settings {
         policy,
         default_capacity: 255,
         history_rows: 1_000,
@@ -249,7 +263,11 @@ pub fn rows() -> Vec<Row> {
         entry_changes: 2_000,
         rules_hold: 3,
         lost_pod_age: 60_000,
-    };
+    }
+}
+
+pub fn rows() -> Vec<Row> {
+    let waiting = || Some((4, Waiting::UnknownPool { pools: vec![ip_pool()] }));
     let item = |pool| EgressItemRow { pool, asked: Some(v4()), chosen: Some(v6()), waiting: waiting() };
     vec![
         Row::Clock(Clock { revision: 7, time: 1_700_000_000_000, placements: 6, rules: 1 }),
@@ -337,6 +355,8 @@ pub fn rows() -> Vec<Row> {
         Row::Attachment(attachment_row()),
         Row::Liveness(Liveness::Session),
         Row::Session(session(SessionState::Restarting { holds: vec![v4(), v6()] })),
+        Row::Witnesses(witnesses()),
+        Row::Exclusion(ExclusionRow { pools: excluded_pools() }),
     ]
 }
 
@@ -479,6 +499,10 @@ fn later_actions() -> Vec<Action> {
             liveness: Liveness::Both,
             sessions: vec![(n("node-1"), Some(session(SessionState::Withdrawn))), (n("node-2"), None)],
         }),
+        Action::PutWitnesses(witnesses()),
+        Action::PutExclusions(PutExclusions {
+            nodes: vec![(n("node-1"), excluded_pools()), (n("node-2"), BTreeSet::new())],
+        }),
     ]
 }
 
@@ -560,6 +584,8 @@ pub fn events() -> Vec<Event> {
         Event::SessionBegun { node: n("node-1"), session: session(SessionState::Active) },
         Event::SessionChanged { node: n("node-1"), session: session(SessionState::Vanished) },
         Event::SessionEnded { node: n("node-1") },
+        Event::Witnesses { nodes: vec![n("node-1"), n("node-2")] },
+        Event::Excluded { node: n("node-1"), pools: excluded_pools() },
     ]);
     events
 }
@@ -577,6 +603,7 @@ pub fn reasons() -> Vec<MoveReason> {
         MoveReason::Recomputed,
         MoveReason::AddressGone,
         MoveReason::NoAgent,
+        MoveReason::NodeExcluded,
     ]
 }
 
@@ -641,6 +668,7 @@ pub fn ineligible() -> Vec<Ineligible> {
         Ineligible::Drained,
         Ineligible::AtCapacity { carried: 4, capacity: 4 },
         Ineligible::NoAgent,
+        Ineligible::Excluded,
     ]
 }
 

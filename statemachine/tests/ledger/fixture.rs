@@ -6,11 +6,12 @@ use std::net::IpAddr;
 use holdfast_statemachine::attachment::{Attach, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, EgressItem, Grant, Kubelet, Labels, LosePod, Owner, OwnerRef,
-    PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve,
-    ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
+    PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec, ReleaseGrant, ReleaseReservation,
+    Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
 };
 use holdfast_statemachine::row::{EgressRow, Holder, Pending, PodRef};
-use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
+use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions, Session, SessionState};
+use holdfast_statemachine::witness::{Witness, WitnessSet};
 use holdfast_statemachine::{
     Action, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, PoolKind, Rejection, Row, Source,
     Waiting,
@@ -153,6 +154,23 @@ pub fn restarting() -> SessionState {
 pub fn sessions(liveness: Liveness, states: &[(&str, Option<SessionState>)]) -> Action {
     let sessions = states.iter().map(|(node, state)| (Name::from(*node), state.clone().map(session))).collect();
     Action::PutSessions(PutSessions { liveness, sessions })
+}
+
+pub fn raise_rules(to: u32) -> Action {
+    Action::RaiseRules(RaiseRules { to })
+}
+
+pub fn exclusions(nodes: &[(&str, &[&str])]) -> Action {
+    let of_node =
+        |(node, pools): &(&str, &[&str])| (Name::from(*node), pools.iter().copied().map(Name::from).collect());
+    Action::PutExclusions(PutExclusions { nodes: nodes.iter().map(of_node).collect() })
+}
+
+/// Every byte of its key is 171.
+pub fn witness_set(generation: u64, nodes: &[&str]) -> WitnessSet {
+    let member =
+        |node: &&str| Witness { node: (*node).into(), node_uid: "u1".into(), machine: "m".into(), boot: "b1".into() };
+    WitnessSet { generation, lease: 3_000, key: [171; 32], members: nodes.iter().map(member).collect() }
 }
 
 /// Asks pool `p` for `eth0` of a Pod in namespace `n`, in the boot `b1`.

@@ -391,6 +391,7 @@ fn only_what_must_moves(before: &Rows, entry: &Entry, changes: &[Change]) -> Hel
             MoveReason::Homeless => false,
             MoveReason::NodeNotReady
             | MoveReason::NoAgent
+            | MoveReason::NodeExcluded
             | MoveReason::NodeGone
             | MoveReason::NodeMismatch
             | MoveReason::OverCapacity

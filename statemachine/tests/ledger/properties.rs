@@ -227,6 +227,8 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::LosePod(_)
             | Action::PutAgent(_)
             | Action::PutSessions(_)
+            | Action::PutWitnesses(_)
+            | Action::PutExclusions(_)
             | Action::Attach(_)
             | Action::Detach(_)
             | Action::Adopt(Adopt::Begin { .. } | Adopt::End)
@@ -243,6 +245,8 @@ fn reached(steps: &[Step]) -> BTreeSet<&'static str> {
         cases.extend(changes.iter().filter_map(|change| match change.event {
             Event::PodLost { .. } => Some("lost"),
             Event::Placed { why: MoveReason::NoAgent, .. } => Some("failover"),
+            Event::Placed { why: MoveReason::NodeExcluded, .. } => Some("excluded"),
+            Event::Witnesses { .. } => Some("witnesses"),
             Event::Detached { .. } if change.cause == Cause::Deadline => Some("abandoned"),
             _ => None,
         }));
@@ -270,8 +274,9 @@ fn histories_reach_lost_pods_attachments_and_sessions() {
             *counts.entry(case).or_default() += 1;
         }
     }
-    let states = ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second", "failover"];
-    for case in states.into_iter().chain(["InUse", "Detached", "OtherPod", "Unreserved", "NoAgent"]) {
+    let states =
+        ["lost", "abandoned", "reserved", "granted", "kept", "anew", "second", "failover", "excluded", "witnesses"];
+    for case in states.into_iter().chain(["InUse", "Detached", "OtherPod", "Unreserved", "NoAgent", "NotYet"]) {
         assert!(counts.get(case).is_some_and(|count| *count >= 3), "too few histories reach {case}: {counts:?}");
     }
 }

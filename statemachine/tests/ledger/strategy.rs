@@ -26,7 +26,7 @@ mod tenants;
 
 use attachments::{of_agent, sandboxes};
 use loss::{lose_pod, loss};
-use sessions::{gateway, put_sessions};
+use sessions::{gateway, put_exclusions, put_sessions, put_witnesses};
 use stories::{adoption, outage, rotation, succession};
 use tenants::{labels, release_retained, tenants};
 
@@ -187,6 +187,7 @@ fn action() -> BoxedStrategy<Action> {
         4 => lose_pod(),
         4 => of_agent(),
         1 => put_sessions(),
+        1 => prop_oneof![put_exclusions(), put_witnesses()],
         1 => node().prop_map(|node| Action::Fence(Fence { node })),
     ]
     .boxed()

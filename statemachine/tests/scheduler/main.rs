@@ -22,7 +22,7 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn live(capacity: Option<u32>) -> NodeInput {
-    NodeInput { labels: [].into(), life: Life::Live, drained: false, capacity }
+    NodeInput { labels: [].into(), life: Life::Live, drained: false, excluded: [].into(), capacity }
 }
 
 /// An address of an Egress created at that second, in the pool `pool`, without a Node.

@@ -71,6 +71,8 @@ impl Naive {
             Some(Ineligible::SelectorMismatch)
         } else if input.drained {
             Some(Ineligible::Drained)
+        } else if input.excluded.contains(pool) {
+            Some(Ineligible::Excluded)
         } else {
             None
         }
@@ -161,6 +163,7 @@ impl Naive {
             Ineligible::NoAgent => MoveReason::NoAgent,
             Ineligible::NotLinux | Ineligible::SelectorMismatch => MoveReason::NodeMismatch,
             Ineligible::Drained => MoveReason::NodeDrained,
+            Ineligible::Excluded => MoveReason::NodeExcluded,
             Ineligible::AtCapacity { .. } => unreachable!("capacity is not tested here"),
         })
     }

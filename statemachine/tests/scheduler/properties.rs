@@ -68,11 +68,15 @@ fn node_inputs() -> impl Strategy<Value = NodeInput> {
     let os = prop_oneof![4 => Just(None), 4 => Just(Some("linux")), 1 => Just(Some("windows"))];
     let life =
         prop_oneof![14 => Just(Life::Live), 3 => Just(Life::NotReady), 2 => Just(Life::Away), 1 => Just(Life::NoAgent)];
-    (capacity, zone, os, life, prop::bool::weighted(0.1)).prop_map(|(capacity, zone, os, life, drained)| {
-        let labels = [("zone", zone), ("kubernetes.io/os", os)];
-        let labels = labels.into_iter().filter_map(|(key, value)| Some((name(key), name(value?)))).collect();
-        NodeInput { labels, life, drained, capacity }
-    })
+    let excluded =
+        prop_oneof![3 => Just([].into()), 1 => prop::collection::btree_set((0..POOLS).prop_map(pool_name), 1..3)];
+    (capacity, zone, os, life, prop::bool::weighted(0.1), excluded).prop_map(
+        |(capacity, zone, os, life, drained, excluded)| {
+            let labels = [("zone", zone), ("kubernetes.io/os", os)];
+            let labels = labels.into_iter().filter_map(|(key, value)| Some((name(key), name(value?)))).collect();
+            NodeInput { labels, life, drained, excluded, capacity }
+        },
+    )
 }
 
 fn policies() -> impl Strategy<Value = Policy> {

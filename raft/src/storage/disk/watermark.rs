@@ -132,6 +132,8 @@ fn frees_or_describes(action: &Action) -> bool {
             | Action::DeleteAgent(_)
             | Action::Detach(_)
             | Action::PutSessions(_)
+            | Action::PutWitnesses(_)
+            | Action::PutExclusions(_)
     )
 }
 
@@ -140,7 +142,8 @@ mod tests {
     use holdfast_statemachine::Name;
     use holdfast_statemachine::attachment::{Attach, AttachmentId, DeleteAgent, Detach, PutAgent};
     use holdfast_statemachine::row::PodRef;
-    use holdfast_statemachine::session::PutSessions;
+    use holdfast_statemachine::session::{PutExclusions, PutSessions};
+    use holdfast_statemachine::witness::Witnesses;
 
     use super::*;
 
@@ -191,6 +194,8 @@ mod tests {
             Action::DeleteAgent(DeleteAgent { node: text(), boot: text() }),
             Action::Detach(Detach { id: AttachmentId::default(), boot: text() }),
             Action::PutSessions(PutSessions::default()),
+            Action::PutWitnesses(Witnesses { cluster: 1, sets: Vec::new() }),
+            Action::PutExclusions(PutExclusions::default()),
         ] {
             assert!(frees_or_describes(&action), "{action:?}");
         }

@@ -27,8 +27,9 @@ use crate::row::{
     NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
 };
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
-use crate::session::{Liveness, Session};
+use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
+use crate::witness::Witnesses;
 use crate::{Family, Millis, Name, Revision, Tables, pool_spec};
 
 use bindings::Bindings;
@@ -483,6 +484,16 @@ impl Derive for Session {
     }
 }
 
+impl Derive for ExclusionRow {
+    fn derive(derived: &mut Derived, tables: &Tables, node: &Name, _: Option<&Self>, _: Option<&Self>) {
+        derived.follow_node(tables, node);
+    }
+}
+
+impl Derive for Witnesses {
+    fn derive(_: &mut Derived, _: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {}
+}
+
 impl Derive for AdoptionRow {
     fn derive(derived: &mut Derived, _: &Tables, (): &(), old: Option<&AdoptionRow>, new: Option<&AdoptionRow>) {
         // No address is chosen while an adoption is in progress, so what waiters wait for may be different now.
@@ -576,7 +587,9 @@ impl Derived {
     /// Tells the scheduler of a Node, if it is declared.
     fn follow_node(&mut self, tables: &Tables, name: &Name) {
         let Some((row, life)) = tables.nodes().get(name).zip(tables.life(name)) else { return };
-        let input = NodeInput { labels: row.labels.clone(), life, drained: row.drained, capacity: row.capacity };
+        let excluded = tables.excluded(name).cloned().unwrap_or_default();
+        let input =
+            NodeInput { labels: row.labels.clone(), life, drained: row.drained, excluded, capacity: row.capacity };
         self.scheduler.put_node(name, input);
     }
 

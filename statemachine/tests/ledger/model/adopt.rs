@@ -76,7 +76,7 @@ impl Model {
             Action::PutAgent(_) | Action::DeleteAgent(_) | Action::Attach(_) | Action::Detach(_) => {
                 Some("holdfast-ipam")
             }
-            Action::PutSessions(_) => Some("the Egress gateway"),
+            Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => Some("the Egress gateway"),
             _ => None,
         };
         match what {

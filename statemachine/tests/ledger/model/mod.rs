@@ -8,6 +8,7 @@ mod adopt;
 mod attachment;
 mod budget;
 mod egress;
+mod exclusion;
 mod grant;
 mod lost;
 mod node;
@@ -20,6 +21,7 @@ mod search;
 mod session;
 mod tenants;
 mod usable;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,7 +34,8 @@ use holdfast_statemachine::row::{
     AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, Holder, LostRow, NodeRow, OrdinalRow,
     PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow, Settings, Stamp,
 };
-use holdfast_statemachine::session::{Liveness, Session};
+use holdfast_statemachine::session::{ExclusionRow, Liveness, Session};
+use holdfast_statemachine::witness::Witnesses;
 use holdfast_statemachine::{
     Action, Cause, Change, Command, Entry, Event, Key, Millis, Name, Outcome, PoolId, Rejection, Row, Source,
 };
@@ -69,6 +72,8 @@ pub struct Model {
     /// `None` until it is changed: R22.3.
     liveness: Option<Liveness>,
     sessions: BTreeMap<Name, Session>,
+    witnesses: Option<Witnesses>,
+    exclusions: BTreeMap<Name, ExclusionRow>,
     /// The log index of the entry being applied.
     index: u64,
     changes: Vec<Change>,
@@ -127,6 +132,8 @@ impl Machine for Model {
         rows.extend(self.attachments.iter().map(|(k, r)| (Key::Attachment(k.clone()), Row::Attachment(r.clone()))));
         rows.extend(self.liveness.map(|r| (Key::Liveness(()), Row::Liveness(r))));
         rows.extend(self.sessions.iter().map(|(k, r)| (Key::Session(k.clone()), Row::Session(r.clone()))));
+        rows.extend(self.witnesses.iter().map(|r| (Key::Witnesses(()), Row::Witnesses(r.clone()))));
+        rows.extend(self.exclusions.iter().map(|(k, r)| (Key::Exclusion(k.clone()), Row::Exclusion(r.clone()))));
         rows
     }
 
@@ -172,6 +179,8 @@ impl Model {
                 (Key::Attachment(key), Row::Attachment(row)) => drop(model.attachments.insert(key, row)),
                 (Key::Liveness(()), Row::Liveness(row)) => model.liveness = Some(row),
                 (Key::Session(key), Row::Session(row)) => drop(model.sessions.insert(key, row)),
+                (Key::Witnesses(()), Row::Witnesses(row)) => model.witnesses = Some(row),
+                (Key::Exclusion(key), Row::Exclusion(row)) => drop(model.exclusions.insert(key, row)),
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
         }
@@ -235,6 +244,7 @@ impl Model {
     }
 
     fn act(&mut self, source: &Source, action: &Action) -> Verdict {
+        self.refuse_below_version(action)?;
         self.refuse_in_adoption(action)?;
         match action {
             Action::PutPool(put) => self.put_pool(source, put),
@@ -265,7 +275,22 @@ impl Model {
             Action::Attach(attach) => self.attach(source, attach),
             Action::Detach(detach) => self.detach(detach),
             Action::PutSessions(put) => self.put_sessions(put),
+            Action::PutWitnesses(put) => self.put_witnesses(put),
+            Action::PutExclusions(put) => self.put_exclusions(put),
         }
+    }
+
+    /// R23.11
+    fn refuse_below_version(&self, action: &Action) -> Result<(), Rejection> {
+        let what = match action {
+            Action::PutWitnesses(_) => "PutWitnesses",
+            Action::PutExclusions(_) => "PutExclusions",
+            _ => return Ok(()),
+        };
+        if self.clock.rules < 2 {
+            return Err(Rejection::NotYet { what: what.into(), needs: 2, in_force: self.clock.rules });
+        }
+        Ok(())
     }
 
     /// R1.3, R1.4, R18.2
@@ -345,6 +370,8 @@ impl Model {
             | Event::SessionBegun { .. }
             | Event::SessionChanged { .. }
             | Event::SessionEnded { .. }
+            | Event::Witnesses { .. }
+            | Event::Excluded { .. }
             | Event::Detached { .. } => {}
         }
     }

@@ -68,6 +68,8 @@ pub fn cause(command: &Command) -> Cause {
         Action::Rebalance(_) => ("Rebalance", none),
         Action::PutSettings(_) => ("PutSettings", none),
         Action::PutSessions(_) => ("PutSessions", none),
+        Action::PutWitnesses(_) => ("PutWitnesses", none),
+        Action::PutExclusions(_) => ("PutExclusions", none),
         Action::Sweep(_) => ("Sweep", none),
         Action::Observe(observe) => ("Observe", observe.pool.clone()),
         Action::Adopt(_) => ("Adopt", none),

@@ -60,6 +60,8 @@ impl Model {
             Some(Ineligible::SelectorMismatch)
         } else if row.drained {
             Some(Ineligible::Drained)
+        } else if self.is_excluded(node, pool) {
+            Some(Ineligible::Excluded)
         } else {
             None
         }
@@ -151,13 +153,13 @@ impl Model {
         live == 0 || not_live > 2 && 100 * not_live >= share * (live + not_live)
     }
 
-    /// Why an address cannot stay on its Node: R11.10, R22.10, R22.11.
+    /// Why an address cannot stay on its Node: R11.10, R22.10, R22.11, R23.9.
     fn left_why(&self, node: &Name, pool: &PoolId) -> Option<MoveReason> {
         if !self.nodes.contains_key(node) {
             return Some(MoveReason::NodeGone);
         }
         if !self.pools.contains_key(pool) {
-            return self.left_without_pool(node);
+            return self.left_without_pool(node, pool);
         }
         let life = self.life(node);
         let why = if life == Life::Away || (life == Life::NotReady && self.stay_where_not_live(pool)) {
@@ -170,12 +172,13 @@ impl Model {
             Ineligible::NoAgent => Some(MoveReason::NoAgent),
             Ineligible::NotLinux | Ineligible::SelectorMismatch => Some(MoveReason::NodeMismatch),
             Ineligible::Drained => Some(MoveReason::NodeDrained),
+            Ineligible::Excluded => Some(MoveReason::NodeExcluded),
             Ineligible::AtCapacity { .. } => None,
         }
     }
 
     /// The same for an address whose pool is gone: R11.37.
-    fn left_without_pool(&self, node: &Name) -> Option<MoveReason> {
+    fn left_without_pool(&self, node: &Name, pool: &PoolId) -> Option<MoveReason> {
         let row = &self.nodes[node];
         if self.life(node) == Life::NoAgent {
             Some(MoveReason::NoAgent)
@@ -183,8 +186,10 @@ impl Model {
             Some(MoveReason::NodeNotReady)
         } else if row.labels.get("kubernetes.io/os").is_some_and(|os| **os != *"linux") {
             Some(MoveReason::NodeMismatch)
+        } else if row.drained {
+            Some(MoveReason::NodeDrained)
         } else {
-            row.drained.then_some(MoveReason::NodeDrained)
+            self.is_excluded(node, pool).then_some(MoveReason::NodeExcluded)
         }
     }
 

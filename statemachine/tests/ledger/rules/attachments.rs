@@ -93,7 +93,7 @@ impl<M: Machine> Fixture<M> {
         matches!(self.row(&Key::Cooling(ip(address))), Some(Row::Cooling(row)) if row.until.is_none())
     }
 
-    fn refusal(&mut self, action: Action) -> &'static str {
+    pub(super) fn refusal(&mut self, action: Action) -> &'static str {
         self.attempt(action).expect_err("it is refused").code()
     }
 }

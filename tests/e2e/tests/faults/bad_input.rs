@@ -17,6 +17,8 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
+use crate::cluster_version::until_raised;
+
 /// Passes messages on as raw bytes.
 #[derive(Clone, Copy, Default)]
 struct Raw;
@@ -74,6 +76,7 @@ impl Values {
 /// Forms a group with one pool and one grant, which must not change.
 async fn formed() -> FaultCluster {
     let group = FaultCluster::formed(3, &[]).await;
+    until_raised(&group).await;
     let setup = propose([put_pool("pods", "10.0.0.0/24"), grant("owner", "pods", None)]);
     group.client().propose_repeatedly(setup).await.expect("a group that is formed");
     group

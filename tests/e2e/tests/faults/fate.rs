@@ -9,11 +9,13 @@ use holdfast_test_support::requests::{grant, named, only, propose, put_pool, rel
 use holdfast_test_support::{eventually, seed, soak};
 use rustix::process::Signal;
 
+use crate::cluster_version::until_raised;
 use crate::load::Load;
 use crate::proxy::Proxy;
 
 async fn formed_with_pool() -> FaultCluster {
     let group = FaultCluster::formed(3, &[]).await;
+    until_raised(&group).await;
     let pool = propose([put_pool("pods", "10.0.0.0/24")]);
     group.client().propose_repeatedly(pool).await.expect("a group that is formed");
     group

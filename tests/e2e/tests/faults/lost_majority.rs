@@ -9,6 +9,7 @@ use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_test_support::requests::{grant, only, propose};
 use holdfast_test_support::{Ran, command, eventually, holdfast, run, seed};
 
+use crate::cluster_version::until_raised;
 use crate::load::Load;
 
 fn recover(data: &Path, args: &[&str]) -> Ran {
@@ -94,6 +95,7 @@ async fn a_group_goes_on_with_the_one_replica_that_is_left() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_begins_with_a_snapshot_file() {
     let mut group = FaultCluster::formed(3, &[]).await;
+    until_raised(&group).await;
     let mut load = Load::start(&group, 2, seed()).await;
     load.progress().await;
     load.stop().await;

@@ -8,6 +8,7 @@ mod bad_input;
 mod bounds;
 mod catch_up;
 mod clocks;
+mod cluster_version;
 mod damage;
 mod failed_writes;
 mod fate;

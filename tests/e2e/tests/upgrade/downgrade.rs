@@ -9,21 +9,18 @@ use holdfast_statemachine::Action;
 use holdfast_statemachine::command::RaiseRules;
 use holdfast_test_support::eventually;
 
-use crate::next::{Mixed, next_build, present_build};
-
-/// Parts of the error that an operator reads.
-const BOTH_NUMBERS: [&str; 3] = ["this build knows rules 1", "is at rules 2", "start a build that knows them"];
+use crate::next::{Mixed, NEXT, PRESENT, next_build, present_build};
 
 /// A group that runs only the next build, at its rules.
-async fn at_rules_2() -> Mixed {
+async fn at_next_rules() -> Mixed {
     let next = next_build();
     let mut mixed = Mixed::formed().await;
-    mixed.give(1).await;
+    mixed.give(PRESENT).await;
     for number in 0..3 {
         mixed.restart(number, next.clone()).await;
     }
-    mixed.raised(2).await;
-    mixed.give(2).await;
+    mixed.raised(NEXT).await;
+    mixed.give(NEXT).await;
     mixed
 }
 
@@ -45,7 +42,9 @@ fn names(data: &Path) -> Vec<String> {
 async fn assert_refused(mixed: &mut Mixed, number: usize, before: usize) -> String {
     let ended = mixed.group.ended(number).await;
     let said = mixed.group.log(number)[before..].to_owned();
-    assert!(!ended.success() && BOTH_NUMBERS.iter().all(|text| said.contains(text)), "{ended}: {said}");
+    let parts =
+        [&format!("this build knows rules {PRESENT}"), &format!("is at rules {NEXT}"), "start a build that knows them"];
+    assert!(!ended.success() && parts.iter().all(|text| said.contains(text)), "{ended}: {said}");
     assert!(!said.contains("panicked"), "{said}");
     said
 }
@@ -62,14 +61,14 @@ async fn refused(mixed: &mut Mixed, number: usize, place: &str) {
     assert_eq!(names(&data), before, "nothing is set aside: {said}");
     mixed.group.replicas[number].program = next_build();
     mixed.group.start(number);
-    mixed.give(2).await;
-    mixed.assert_equal(2).await;
+    mixed.give(NEXT).await;
+    mixed.assert_equal(NEXT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_build_that_does_not_know_the_rules_leaves_the_data_alone() {
     next_build();
-    let mut mixed = at_rules_2().await;
+    let mut mixed = at_next_rules().await;
     let down = (mixed.group.leader().await + 1) % 3;
     let data = mixed.group.replicas[down].data.clone();
     mixed.stop(down).await;
@@ -88,11 +87,11 @@ async fn a_build_that_does_not_know_the_rules_leaves_the_data_alone() {
 async fn an_old_build_stops_at_an_entry_that_raises_the_rules() {
     let next = next_build();
     let mut mixed = Mixed::formed().await;
-    mixed.give(1).await;
-    mixed.assert_equal(1).await;
+    mixed.give(PRESENT).await;
+    mixed.assert_equal(PRESENT).await;
     // No leader proposes rules that a member does not know. Here the members act as if they were downgraded right after
     // they had told what they know.
-    let leader = mixed.end_leader_by(Action::RaiseRules(RaiseRules { to: 2 })).await;
+    let leader = mixed.end_leader_by(Action::RaiseRules(RaiseRules { to: NEXT })).await;
     assert_refused(&mut mixed, leader, 0).await;
     // The next leader has the entry, too, and ends when it applies it. The last replica cannot lead alone.
     let others = [(leader + 1) % 3, (leader + 2) % 3];
@@ -108,15 +107,15 @@ async fn an_old_build_stops_at_an_entry_that_raises_the_rules() {
         mixed.group.start(number);
     }
     mixed.group.leader().await;
-    mixed.raised(2).await;
-    mixed.give(2).await;
-    mixed.assert_equal(2).await;
+    mixed.raised(NEXT).await;
+    mixed.give(NEXT).await;
+    mixed.assert_equal(NEXT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_does_not_know_the_rules_does_not_join() {
     let next = next_build();
-    let mut mixed = at_rules_2().await;
+    let mut mixed = at_next_rules().await;
     let lost = (mixed.group.leader().await + 1) % 3;
     mixed.group.kill(lost);
     fs::remove_dir_all(&mixed.group.replicas[lost].data).expect("removes");
@@ -133,7 +132,8 @@ async fn a_replica_that_does_not_know_the_rules_does_not_join() {
     let others = others.expect("good endpoints").with_timeout(std::time::Duration::from_secs(30));
     let replace = MemberReplaceRequest { name: name.clone(), address: String::new() };
     let refused = others.member_replace(replace.clone()).await.expect_err("its build is too old");
-    let text = format!("{name} knows rules 1, and rules 2 are in force: start it with a build that knows them");
+    let text =
+        format!("{name} knows rules {PRESENT}, and rules {NEXT} are in force: start it with a build that knows them");
     assert!(matches!(&refused, ClientError::Refused { .. }) && refused.to_string().contains(&text), "{refused:?}");
 
     mixed.group.kill(lost);
@@ -141,6 +141,6 @@ async fn a_replica_that_does_not_know_the_rules_does_not_join() {
     mixed.group.start(lost);
     eventually("it is put in its former self's place", async || others.member_replace(replace.clone()).await.ok())
         .await;
-    mixed.give(2).await;
-    mixed.assert_equal(2).await;
+    mixed.give(NEXT).await;
+    mixed.assert_equal(NEXT).await;
 }

@@ -7,13 +7,18 @@ use holdfast_api::raft::v1::peer_client::PeerClient;
 use holdfast_api::v1::{LeaderTransferRequest, PutSettings, Settings, command};
 use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_statemachine::codec::{self, Kind};
-use holdfast_statemachine::rules::Rules;
-use holdfast_statemachine::session::PutSessions;
+use holdfast_statemachine::rules::{NEWEST, Rules};
+use holdfast_statemachine::session::PutExclusions;
 use holdfast_statemachine::{Action, Outcome, Rejection, Source};
 use holdfast_test_support::eventually;
 use holdfast_test_support::requests::{grant, only, propose, put_pool};
 use rustix::process::Signal;
 use serde::Serialize;
+
+/// The newest cluster version of this build.
+pub(crate) const PRESENT: Rules = NEWEST;
+/// That of the next build.
+pub(crate) const NEXT: Rules = PRESENT + 1;
 
 /// This build's binary.
 pub(crate) fn present_build() -> PathBuf {
@@ -39,10 +44,12 @@ impl Mixed {
 
     /// A group of three, with more replicas that are not started.
     pub(crate) async fn founded(size: usize) -> Mixed {
-        Mixed::of_build(size, &present_build()).await
+        let mixed = Mixed::of_build(size, &present_build()).await;
+        mixed.raised(PRESENT).await;
+        mixed
     }
 
-    /// The same with replicas of any build.
+    /// The same with replicas of any build. Its cluster version may not be raised yet.
     pub(crate) async fn of_build(size: usize, binary: &Path) -> Mixed {
         let mut group =
             FaultCluster::with_founders(3, size, &["--snapshot-entries", "30", "--snapshot-keep-entries", "5"]);
@@ -95,7 +102,7 @@ impl Mixed {
             let given = self.group.client().propose_repeatedly(propose([command::Action::Grant(both)])).await;
             let outcome = only(given.expect("two of three run")).expect("there is room");
             let address = &outcome.granted[0].first;
-            let expected = if in_force < 2 { "10.1." } else { "10.2." };
+            let expected = if in_force < NEXT { "10.1." } else { "10.2." };
             assert!(address.starts_with(expected), "{address} by rules {in_force}");
         }
     }
@@ -142,10 +149,10 @@ impl Mixed {
     pub(crate) async fn remark(&self) -> Result<Outcome, Rejection> {
         // This build has no such command, but it can write its bytes. Variants are numbered, and this one comes after
         // the last.
-        let last = Action::PutSessions(PutSessions::default());
+        let last = Action::PutExclusions(PutExclusions::default());
         let last = codec::encode(Kind::PeerRequest, &last).expect("it is short");
         let number = last[codec::HEADER_BYTES..].first_chunk().expect("a variant has four bytes");
-        let remark = (u32::from_le_bytes(*number) + 1, "rules 2 are there");
+        let remark = (u32::from_le_bytes(*number) + 1, "the next rules are there");
         self.send_bytes(&(1_u64, Source::Api, None::<u64>, remark)).await
     }
 

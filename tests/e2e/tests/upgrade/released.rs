@@ -1,11 +1,15 @@
 //! The binary of the last release and this build, in one Raft cluster.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use holdfast_e2e::tools::released;
+use holdfast_statemachine::rules::Rules;
 use holdfast_test_support::{command_of, eventually, examples, run};
 
-use crate::next::{Mixed, present_build};
+use crate::next::{Mixed, PRESENT, present_build};
+
+/// The newest cluster version of the last release.
+const RELEASED: Rules = 1;
 
 /// The CLI of each build reads and writes, whichever build answers.
 fn both_clients_work(mixed: &Mixed) {
@@ -20,21 +24,21 @@ fn both_clients_work(mixed: &Mixed) {
 }
 
 /// Replaces one replica after the other. In each mix, each build leads once, and sends the other a snapshot.
-async fn roll(from: PathBuf, to: &Path) {
-    let mut mixed = Mixed::of_build(3, &from).await;
-    mixed.give(1).await;
+async fn roll(mixed: &mut Mixed, to: &Path, ends_at: Rules) {
+    mixed.give(RELEASED).await;
     for replaced in 0..2 {
         mixed.restart(replaced, to.to_owned()).await;
         for (leader, follower) in [(replaced, 2), (2, replaced)] {
             mixed.let_lead(leader).await;
-            both_clients_work(&mixed);
-            catch_up_by_snapshot(&mut mixed, leader, follower).await;
-            mixed.assert_equal(1).await;
+            both_clients_work(mixed);
+            catch_up_by_snapshot(mixed, leader, follower).await;
+            mixed.assert_equal(RELEASED).await;
         }
     }
     mixed.restart(2, to.to_owned()).await;
-    mixed.give(1).await;
-    mixed.assert_equal(1).await;
+    mixed.raised(ends_at).await;
+    mixed.give(ends_at).await;
+    mixed.assert_equal(ends_at).await;
     for number in 0..3 {
         let log = mixed.group.log(number);
         assert!(!log.contains("damaged") && !log.contains("set aside"), "{log}");
@@ -47,7 +51,7 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize)
     mixed.stop(follower).await;
     let missed = mixed.group.status(leader).await.expect("it runs").last_log_index;
     eventually("the leader has purged what the follower lacks", async || {
-        mixed.give(1).await;
+        mixed.give(RELEASED).await;
         (mixed.group.status(leader).await.ok()?.purged_index > Some(missed + 1)).then_some(())
     })
     .await;
@@ -58,10 +62,18 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_release_is_upgraded() {
-    roll(released(), &present_build()).await;
+    let mut mixed = Mixed::of_build(3, &released()).await;
+    roll(&mut mixed, &present_build(), PRESENT).await;
 }
 
+/// A cluster that this build founds raises its version at once, so only an upgraded one can be held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_this_build_is_rolled_back() {
-    roll(present_build(), &released()).await;
+    let mut mixed = Mixed::of_build(3, &released()).await;
+    mixed.hold(RELEASED).await;
+    for number in 0..3 {
+        mixed.restart(number, present_build()).await;
+    }
+    mixed.held_back_by(&[format!("an operator holds them at {RELEASED}")]).await;
+    roll(&mut mixed, &released(), RELEASED).await;
 }

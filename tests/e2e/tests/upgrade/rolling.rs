@@ -4,14 +4,14 @@ use holdfast_api::v1::MemberAddRequest;
 use holdfast_statemachine::Rejection;
 use holdfast_test_support::eventually;
 
-use crate::next::{Mixed, next_build, present_build};
+use crate::next::{Mixed, NEXT, PRESENT, next_build, present_build};
 
 /// Both builds decide alike, whichever of them leads. The last upgrade raises the rules.
 async fn upgrade(leader_first: bool) {
     let next = next_build();
     let mut mixed = Mixed::formed().await;
-    mixed.give(1).await;
-    mixed.assert_equal(1).await;
+    mixed.give(PRESENT).await;
+    mixed.assert_equal(PRESENT).await;
     let leader = mixed.group.leader().await;
     let mut order: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     order.insert(if leader_first { 0 } else { 2 }, leader);
@@ -21,36 +21,36 @@ async fn upgrade(leader_first: bool) {
         // A new build leads old ones, then an old build leads new ones.
         for lead in [done[0], ahead[0]] {
             mixed.let_lead(lead).await;
-            mixed.give(1).await;
-            mixed.assert_equal(1).await;
-            let by: Vec<_> = ahead.iter().map(|number| mixed.member(*number, Some(1))).collect();
+            mixed.give(PRESENT).await;
+            mixed.assert_equal(PRESENT).await;
+            let by: Vec<_> = ahead.iter().map(|number| mixed.member(*number, Some(PRESENT))).collect();
             mixed.held_back_by(&by).await;
             if lead == done[0] {
-                let refused = Rejection::NotYet { what: "Remark".into(), needs: 2, in_force: 1 };
+                let refused = Rejection::NotYet { what: "Remark".into(), needs: NEXT, in_force: PRESENT };
                 assert_eq!(mixed.remark().await, Err(refused));
-                mixed.assert_equal(1).await;
+                mixed.assert_equal(PRESENT).await;
             }
         }
     }
     // The last replica is down while it is upgraded. Its new build counts once it has said what it knows, not before.
     let last = order[2];
     mixed.stop(last).await;
-    mixed.give(1).await;
+    mixed.give(PRESENT).await;
     mixed.held_back_by(&[mixed.member(last, None)]).await;
-    mixed.assert_equal(1).await;
+    mixed.assert_equal(PRESENT).await;
     mixed.group.replicas[last].program.clone_from(&next);
     mixed.group.start(last);
-    mixed.raised(2).await;
+    mixed.raised(NEXT).await;
     mixed.held_back_by(&[]).await;
-    mixed.give(2).await;
+    mixed.give(NEXT).await;
     mixed.remark().await.expect("it is there");
-    mixed.assert_equal(2).await;
-    // The next build reads what rules 1 wrote, whichever build led.
+    mixed.assert_equal(NEXT).await;
+    // The next build reads what the previous rules wrote, whichever build led.
     for number in 0..3 {
         mixed.restart(number, next.clone()).await;
     }
-    mixed.give(2).await;
-    mixed.assert_equal(2).await;
+    mixed.give(NEXT).await;
+    mixed.assert_equal(NEXT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,13 +78,13 @@ async fn a_learner_holds_the_rules_back() {
     for number in 0..3 {
         mixed.restart(number, next.clone()).await;
     }
-    mixed.held_back_by(&[mixed.member(3, Some(1))]).await;
-    mixed.give(1).await;
-    mixed.assert_equal(1).await;
+    mixed.held_back_by(&[mixed.member(3, Some(PRESENT))]).await;
+    mixed.give(PRESENT).await;
+    mixed.assert_equal(PRESENT).await;
     mixed.restart(3, next).await;
-    mixed.raised(2).await;
-    mixed.give(2).await;
-    mixed.assert_equal(2).await;
+    mixed.raised(NEXT).await;
+    mixed.give(NEXT).await;
+    mixed.assert_equal(NEXT).await;
 }
 
 /// While an operator holds the rules, a group of the next build stays at the former ones. Its replicas may then go back
@@ -93,26 +93,26 @@ async fn a_learner_holds_the_rules_back() {
 async fn an_operator_holds_the_rules() {
     let next = next_build();
     let mut mixed = Mixed::formed().await;
-    mixed.hold(1).await;
+    mixed.hold(PRESENT).await;
     for number in 0..3 {
         mixed.restart(number, next.clone()).await;
     }
-    mixed.give(1).await;
+    mixed.give(PRESENT).await;
     // Each leader hears that all members know newer rules, and does not raise them.
     for number in 0..3 {
         mixed.let_lead(number).await;
-        mixed.held_back_by(&["an operator holds them at 1".to_owned()]).await;
-        mixed.give(1).await;
+        mixed.held_back_by(&[format!("an operator holds them at {PRESENT}")]).await;
+        mixed.give(PRESENT).await;
     }
-    mixed.assert_equal(1).await;
+    mixed.assert_equal(PRESENT).await;
     mixed.restart(0, present_build()).await;
-    mixed.give(1).await;
-    mixed.assert_equal(1).await;
+    mixed.give(PRESENT).await;
+    mixed.assert_equal(PRESENT).await;
     mixed.restart(0, next).await;
     mixed.hold(0).await;
-    mixed.raised(2).await;
-    mixed.give(2).await;
+    mixed.raised(NEXT).await;
+    mixed.give(NEXT).await;
     mixed.remark().await.expect("it is there");
-    mixed.assert_equal(2).await;
+    mixed.assert_equal(NEXT).await;
     mixed.held_back_by(&[]).await;
 }

@@ -1,0 +1,42 @@
+//! `PutWitnesses`, and what it recorded: page 23 of `docs/rules`.
+
+use super::Ledger;
+use super::agents::TEXT_MAX;
+use super::nodes::check_node_name;
+use super::refusals::at_most;
+use crate::change::Event;
+use crate::outcome::{Outcome, Rejection};
+use crate::witness::{WitnessSet, Witnesses};
+
+/// R23.3
+fn check_bounds(put: &Witnesses) -> Result<(), Rejection> {
+    at_most("sets", put.sets.len(), Witnesses::SETS_MAX, "sets")?;
+    for set in &put.sets {
+        at_most("members", set.members.len(), WitnessSet::MEMBERS_MAX, "members")?;
+        for member in &set.members {
+            check_node_name("node", &member.node)?;
+            for (field, text) in [("nodeUID", &member.node_uid), ("machine", &member.machine), ("boot", &member.boot)] {
+                at_most(field, text.len(), TEXT_MAX, "bytes")?;
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Ledger {
+    /// The witness sets, if any were ever recorded.
+    pub fn witnesses(&self) -> Option<&Witnesses> {
+        self.tables().all_witnesses().get(&())
+    }
+
+    /// R23.2
+    pub(super) fn put_witnesses(&mut self, put: &Witnesses) -> Result<Outcome, Rejection> {
+        check_bounds(put)?;
+        if self.witnesses() != Some(put) {
+            let members = put.sets.last().into_iter().flat_map(|set| &set.members);
+            self.emit(Event::Witnesses { nodes: members.map(|member| member.node.clone()).collect() });
+            self.put((), put.clone());
+        }
+        Ok(Outcome::default())
+    }
+}
