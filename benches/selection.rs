@@ -39,6 +39,7 @@ fn put_pod(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
     let pod = RunningPod {
         uid: format!("{n:036}").into(),
         namespace: name("namespace", n % NAMESPACES),
+        name: name("pod", n),
         node: name("node", n % NODES),
         addresses: vec![Ipv4Addr::from(0x0a00_0000 + n).into()],
         is_terminating: false,

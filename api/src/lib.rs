@@ -5,6 +5,7 @@
 pub mod client;
 pub mod connection;
 mod failure;
+pub mod gateway;
 mod timestamp;
 pub mod tls;
 

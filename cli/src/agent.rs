@@ -97,14 +97,18 @@ struct GatewayArgs {
     #[arg(long, env = "HOLDFAST_EGRESS_EXCEPT", value_name = "CIDR,...", value_delimiter = ',')]
     #[arg(requires = "egress_gateway")]
     egress_except: Vec<IpNet>,
-    /// What happens to the outbound traffic of a Pod that the leader has not named yet
+    /// Outbound traffic of a Pod that the leader has not named: pass it unless a selected Pod is starting, or drop it
     #[arg(long, env = "HOLDFAST_UNKNOWN_PODS", value_name = "FATE", default_value = "pass")]
     #[arg(value_parser = ["pass", "drop"], requires = "egress_gateway")]
     unknown_pods: String,
-    /// What happens to this Node's addresses while no leader answers; with keep, two Nodes of a split LAN may have one
-    #[arg(long, env = "HOLDFAST_LEASE_WITHOUT_QUORUM", value_name = "FATE", default_value = "drop")]
-    #[arg(value_parser = ["drop", "keep"], requires = "egress_gateway")]
+    /// While no leader answers: keep Egress IPs if the witnesses vouch for it, drop them, or keep them unfenced
+    #[arg(long, env = "HOLDFAST_LEASE_WITHOUT_QUORUM", value_name = "FATE", default_value = "witnesses")]
+    #[arg(value_parser = ["witnesses", "drop", "keep"], requires = "egress_gateway")]
     lease_without_quorum: String,
+    /// Map each Pod's source ports into its own block, or keep them and risk a collision after a failover
+    #[arg(long, env = "HOLDFAST_SOURCE_PORTS", value_name = "MODE", default_value = "block")]
+    #[arg(value_parser = ["block", "keep"], requires = "egress_gateway")]
+    source_ports: String,
     /// The lease that a stopped agent leaves to its successor, up to 10m; with 0s it gives its addresses up
     #[arg(long, env = "HOLDFAST_RESTART_LEASE", value_name = "DURATION", default_value = "60s")]
     #[arg(value_parser = restart_lease, requires = "egress_gateway")]
@@ -125,7 +129,7 @@ struct GatewayArgs {
     #[arg(long, env = "HOLDFAST_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 7600)]
     #[arg(value_parser = value_parser!(u32).range(256..1 << 31), requires = "egress_gateway")]
     route_table: u32,
-    /// The priority of the agent's routing rules
+    /// The priority of the agent's routing rules; it also uses the one before
     #[arg(long, env = "HOLDFAST_RULE_PRIORITY", value_name = "NUMBER", default_value_t = 76)]
     #[arg(value_parser = value_parser!(u32).range(1..32_766), requires = "egress_gateway")]
     rule_priority: u32,
@@ -142,6 +146,8 @@ impl GatewayArgs {
             except: self.egress_except,
             drops_unknown_pods: self.unknown_pods == "drop",
             keeps_without_quorum: self.lease_without_quorum == "keep",
+            asks_witnesses: self.lease_without_quorum == "witnesses",
+            keeps_source_ports: self.source_ports == "keep",
             restart_lease: self.restart_lease,
             tunnel_port: self.tunnel_port,
             tunnel_vni: self.tunnel_vni,

@@ -8,7 +8,7 @@ use holdfast_api::v1;
 use holdfast_statemachine::session::{Session, SessionState};
 use holdfast_statemachine::{Millis, Name};
 
-use super::options::LEASE_MAX;
+use super::options::GatewayOptions;
 
 pub fn millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
@@ -16,7 +16,14 @@ pub fn millis(duration: Duration) -> Millis {
 
 /// For how long the leader takes a lease for running. The margin covers clocks that run 4 % apart.
 pub fn with_margin(lease: Duration) -> Duration {
-    lease + (lease / 25).max(Duration::from_millis(500))
+    lease + (lease / 25).max((lease / 6).min(Duration::from_millis(500)))
+}
+
+/// Which machine an agent runs on, and in which boot.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Identity {
+    pub machine: Name,
+    pub boot: Name,
 }
 
 #[derive(Clone, Debug)]
@@ -44,7 +51,9 @@ pub struct Agent {
 /// The newest stream of the agent. What comes by an older one does not count.
 #[derive(Clone, Debug, Default)]
 struct Stream {
-    boot: Name,
+    identity: Identity,
+    /// Whether its reports lack what witnesses say.
+    is_of_earlier_release: bool,
     /// The number of the last order, and of the last with assignments.
     number: u64,
     assigned: u64,
@@ -113,11 +122,20 @@ impl Agent {
         self.stream.is_some()
     }
 
+    /// That of its stream.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.stream.as_ref().map(|stream| &stream.identity)
+    }
+
+    pub fn is_of_earlier_release(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.is_of_earlier_release)
+    }
+
     /// Returns `false` while another machine or boot of this name may hold a lease.
-    pub fn open(&mut self, boot: Name) -> bool {
-        let is_free = !self.is_leased() || self.wanted.as_ref().is_some_and(|session| session.boot == boot);
+    pub fn open(&mut self, identity: Identity) -> bool {
+        let is_free = !self.is_leased() || self.wanted.as_ref().is_some_and(|session| session.boot == identity.boot);
         if is_free {
-            self.stream = Some(Stream { boot, has_new_assignments: true, ..Stream::default() });
+            self.stream = Some(Stream { identity, has_new_assignments: true, ..Stream::default() });
         }
         is_free
     }
@@ -126,9 +144,11 @@ impl Agent {
         self.stream = None;
     }
 
-    /// Takes a heartbeat. Returns whether it says anything new. `is_leaving`: the Node is cordoned, or shuts down.
-    pub fn hear(&mut self, report: v1::NodeReport, lease: Duration, is_leaving: bool, now: Instant) -> bool {
+    /// Takes a heartbeat. Returns whether it says anything new. `is_leaving`: no successor will follow a stop.
+    pub fn hear(&mut self, report: v1::NodeReport, options: &GatewayOptions, is_leaving: bool, now: Instant) -> bool {
         let Some(stream) = &mut self.stream else { return false };
+        let lease = options.lease;
+        stream.is_of_earlier_release = report.witness.is_none();
         self.trouble = report.trouble;
         // A Node that does not give an address up gets no more leases, and so loses it all the same.
         if report.lease == 0 || self.owed.values().any(|since| now > *since + lease) {
@@ -148,13 +168,13 @@ impl Agent {
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
         let may_stay = self.trouble.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
         let (state, length) = match last_lease {
-            Some(last) if may_stay && !last.is_zero() && last <= LEASE_MAX => {
+            Some(last) if may_stay && !last.is_zero() && last <= options.restart_lease => {
                 (SessionState::Restarting { holds: may_hold.iter().copied().collect() }, last.max(lease))
             }
             None if self.trouble.is_empty() => (SessionState::Active, lease),
             _ => (SessionState::Withdrawn, lease),
         };
-        let mut wanted = Session { boot: stream.boot.clone(), lease: millis(length), state };
+        let mut wanted = Session { boot: stream.identity.boot.clone(), lease: millis(length), state };
         // The first order of a stream grants a lease. Until the fence obeys it, a longer one may be in force.
         let former = self.wanted.as_ref().filter(|it| it.state != SessionState::Vanished);
         match former.filter(|_| report.obeyed == 0 || last_lease.is_some()) {

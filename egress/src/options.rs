@@ -14,6 +14,8 @@ pub struct GatewayOptions {
     pub liveness: Liveness,
     /// How long a lease lasts.
     pub lease: Duration,
+    /// The longest lease that an agent may leave to its successor.
+    pub restart_lease: Duration,
     /// The least election timeout. A new leader counts every session as renewed this long after its election.
     pub election: Duration,
     /// If this many percent of the agents fall silent at once, their placements stay.

@@ -1,30 +1,56 @@
 //! What the ledger has decided, as far as the gateway needs it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_statemachine::command::ObjectId;
-use holdfast_statemachine::row::{EgressItemRow, EgressRow};
+use holdfast_bridge::gateway::Cluster;
+use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
+use holdfast_statemachine::row::{EgressItemRow, EgressRow, NodeRow};
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
-use ipnet::{Ipv4Subnets, Ipv6Subnets};
+use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
 #[derive(Default)]
 pub struct Placements {
     /// Those of the oldest Egress come first.
     pub addresses: Vec<Item>,
-    /// Whether each Node is ready.
-    pub nodes: BTreeMap<Name, bool>,
-    /// The CIDRs of the IPPools, and those of the ExternalIPPools.
-    pub pod_pools: Vec<String>,
-    pub egress_pools: Vec<String>,
+    pub nodes: BTreeMap<Name, Host>,
+    /// The ExternalIPPools.
+    pub pools: Vec<Pool>,
+    /// The CIDRs of the pools of both kinds, and of what deleted pools have left.
+    pub ranges: Vec<(PoolId, IpNet)>,
+    pub exclusions: BTreeMap<Name, BTreeSet<Name>>,
     pub is_adopted: bool,
+    /// Whether the cluster version has witnesses and exclusions.
+    pub has_version_2: bool,
+}
+
+/// A Node.
+#[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
+pub struct Host {
+    pub uid: Name,
+    pub labels: BTreeMap<Name, Name>,
+    pub capacity: usize,
+    pub is_ready: bool,
+    pub is_drained: bool,
+    pub is_cordoned: bool,
+    /// Whether an operator has said that nothing runs there.
+    pub is_stopped: bool,
+}
+
+pub struct Pool {
+    pub name: Name,
+    pub selector: Selector,
+    /// What agents are told.
+    pub message: v1::topology::Pool,
 }
 
 /// An address of an Egress.
 pub struct Item {
     pub egress: Name,
     pub address: IpAddr,
+    pub pool: Option<Name>,
     pub place: Place,
     /// What its Node is told.
     pub assignment: v1::Assignment,
@@ -36,28 +62,70 @@ pub enum Place {
     On(Name),
     Nowhere,
     /// On the Node that has the address by itself.
-    Static,
+    Static(Owner),
     /// No agent can carry it, for this reason.
     Refused(String),
 }
 
+/// Which Nodes may host a static Egress IP.
+pub enum Owner {
+    Any,
+    Only(Name),
+    /// The leader has not seen the Egress's annotations yet, so only the Node that hosts it already.
+    Unknown,
+}
+
 impl Placements {
-    pub fn read(ledger: &Ledger) -> Placements {
+    /// `cluster` is `None` until the bridge has listed it.
+    pub fn read(ledger: &Ledger, cluster: Option<&Cluster>) -> Placements {
         let tables = ledger.tables();
         let mut egresses: Vec<&EgressRow> = tables.egresses().values().collect();
         egresses.sort_unstable_by_key(|row| &row.created);
-        let addresses = egresses.iter().flat_map(|row| row.items.iter().filter_map(|item| address(ledger, row, item)));
-        let pools = |kind| {
-            let ranges = tables.pools().iter().filter(|(id, _)| id.kind == kind).flat_map(|(_, row)| &row.ranges);
-            let retired = tables.retired().iter().filter(|(id, _)| id.kind == kind).flat_map(|(_, row)| &row.ranges);
-            ranges.chain(retired).flat_map(|range| cidrs(*range)).collect()
+        let items = egresses.iter().flat_map(|row| row.items.iter().map(move |item| (row, item)));
+        let ranges = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
+        let ranges = ranges.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)));
+        let ranges = ranges.flat_map(|(id, all)| all.iter().flat_map(|it| cidrs(*it)).map(move |it| (id.clone(), it)));
+        let host = |name: &Name, row: &NodeRow| Host {
+            uid: row.uid.clone(),
+            labels: row.labels.clone(),
+            capacity: row.capacity.unwrap_or(tables.settings().default_capacity) as usize,
+            is_ready: row.ready,
+            is_drained: row.drained,
+            is_cordoned: cluster.and_then(|it| it.nodes.get(name)).is_some_and(|it| it.cordoned),
+            is_stopped: row.fenced || row.kubelet == Kubelet::OutOfService,
         };
+        let pools = tables.pools().iter().filter(|(id, _)| id.kind == PoolKind::ExternalIpPool).map(|(id, row)| Pool {
+            name: id.name.clone(),
+            selector: row.wanted.node_selector.clone(),
+            message: v1::topology::Pool {
+                name: id.name.to_string(),
+                addresses: row.ranges.iter().map(|range| range.first().to_string()).collect(),
+                gateway: gateway(row.wanted.subnet.as_ref()),
+            },
+        });
         Placements {
-            addresses: addresses.collect(),
-            nodes: tables.nodes().iter().map(|(name, row)| (name.clone(), row.ready)).collect(),
-            pod_pools: pools(PoolKind::IpPool),
-            egress_pools: pools(PoolKind::ExternalIpPool),
+            addresses: items.filter_map(|(row, item)| address(ledger, cluster, row, item)).collect(),
+            nodes: tables.nodes().iter().map(|(name, row)| (name.clone(), host(name, row))).collect(),
+            pools: pools.collect(),
+            ranges: ranges.collect(),
+            exclusions: ledger.exclusions().map(|(node, pools)| (node.clone(), pools.clone())).collect(),
+            has_version_2: tables.clock().rules >= 2,
             is_adopted: tables.adoption().is_some_and(|row| row.complete),
+        }
+    }
+
+    /// What every agent is told of the cluster.
+    pub fn topology(&self, cluster: &Cluster) -> v1::Topology {
+        let nodes = cluster.nodes.iter().map(|(name, node)| v1::topology::Node {
+            name: name.to_string(),
+            addresses: node.addresses.iter().map(ToString::to_string).collect(),
+        });
+        let ranges = |kind| self.ranges.iter().filter(move |(pool, _)| pool.kind == kind).map(|(_, it)| it);
+        v1::Topology {
+            nodes: nodes.collect(),
+            networks: cluster.networks.iter().chain(ranges(PoolKind::IpPool)).map(IpNet::to_string).collect(),
+            pools: ranges(PoolKind::ExternalIpPool).map(IpNet::to_string).collect(),
+            named_pools: self.pools.iter().map(|pool| pool.message.clone()).collect(),
         }
     }
 
@@ -81,7 +149,7 @@ impl Placements {
     }
 }
 
-fn address(ledger: &Ledger, row: &EgressRow, item: &EgressItemRow) -> Option<Item> {
+fn address(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &EgressItemRow) -> Option<Item> {
     let (tables, egress) = (ledger.tables(), row.created.name.clone());
     let address = if item.pool.is_some() { item.granted() } else { item.asked }?;
     let placement = tables.placements().get(&address).filter(|_| item.pool.is_some());
@@ -91,7 +159,10 @@ fn address(ledger: &Ledger, row: &EgressRow, item: &EgressItemRow) -> Option<Ite
         (None, _) if tables.grants().contains_key(&address) => {
             Place::Refused(format!("a pool has given {address} to another holder"))
         }
-        (None, _) => Place::Static,
+        (None, _) => {
+            let named = |it: &Cluster| it.static_nodes.get(&egress).cloned().map_or(Owner::Any, Owner::Only);
+            Place::Static(cluster.map_or(Owner::Unknown, named))
+        }
         (Some(pool), Some(vlan)) => Place::Refused(format!(
             "agents do not tag frames, and the pool {pool} has subnetInfo.vlan {vlan}: remove that, and give the Nodes an \
              interface in this VLAN"
@@ -103,17 +174,28 @@ fn address(ledger: &Ledger, row: &EgressRow, item: &EgressItemRow) -> Option<Ite
         address: address.to_string(),
         epoch: placement.map_or(0, |it| it.stamp.revision),
         egress: egress.to_string(),
-        gateway: subnet.map(|it| format!("{}/{}", it.gateway, it.prefix_length)).unwrap_or_default(),
+        gateway: gateway(subnet),
         rate_bits_per_second,
         burst_bits,
     };
-    Some(Item { egress, address, place, assignment, at: placement.map_or(row.stamp.at, |it| it.stamp.at) })
+    Some(Item {
+        egress,
+        address,
+        pool: item.pool.clone(),
+        place,
+        assignment,
+        at: placement.map_or(row.stamp.at, |it| it.stamp.at),
+    })
 }
 
-fn cidrs(range: Range) -> Vec<String> {
+fn gateway(subnet: Option<&Subnet>) -> String {
+    subnet.map(|it| format!("{}/{}", it.gateway, it.prefix_length)).unwrap_or_default()
+}
+
+fn cidrs(range: Range) -> Vec<IpNet> {
     match (range.first(), range.last()) {
-        (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).map(|it| it.to_string()).collect(),
-        (IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).map(|it| it.to_string()).collect(),
+        (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).map(IpNet::from).collect(),
+        (IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).map(IpNet::from).collect(),
         _ => unreachable!("a range is of one family"),
     }
 }

@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -16,17 +16,23 @@ use holdfast_statemachine::session::{PutSessions, Session, SessionState};
 use tracing::warn;
 
 use super::options::GatewayOptions;
-use crate::lease::{Agent, with_margin};
-use crate::placements::{Item, Place, Placements};
+use crate::lease::{Agent, Identity, with_margin};
+use crate::placements::{Item, Owner, Place, Placements};
+use crate::witnesses::WitnessSets;
 
 /// For how long the connections of an address wait for its next Node.
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// For how long agents that have vanished are waited for, once most of the others are back.
 const STRAGGLERS: Duration = Duration::from_secs(10);
+/// A roll call takes a round trip. A lease that is not cleared after this long is reported.
+const OVERDUE: Duration = Duration::from_secs(1);
 
 pub struct Sessions {
     options: GatewayOptions,
     pub agents: BTreeMap<Name, Agent>,
+    pub witnesses: WitnessSets,
+    /// The Nodes that would be lost if the witnesses agreed.
+    overdue: BTreeSet<Name>,
     hand_overs: HashMap<IpAddr, (Instant, v1::HandOver)>,
     /// When the agents that have vanished were last as many as the share.
     were_many: Instant,
@@ -41,13 +47,18 @@ pub enum AddressState {
     Waiting(Name, String),
     Taking(Name),
     Carried(Name),
+    /// This Node carries it, but traffic may not pass, for this reason.
+    Impaired(Name, String),
 }
 
 impl AddressState {
     /// The Node to which its traffic is sent. That Node drops the traffic until it carries the address.
     pub fn node(&self) -> Option<&Name> {
         match self {
-            AddressState::Waiting(node, _) | AddressState::Taking(node) | AddressState::Carried(node) => Some(node),
+            AddressState::Waiting(node, _)
+            | AddressState::Taking(node)
+            | AddressState::Carried(node)
+            | AddressState::Impaired(node, _) => Some(node),
             AddressState::Unplaced | AddressState::Blocked(_) => None,
         }
     }
@@ -61,34 +72,67 @@ impl AddressState {
             }
             AddressState::Taking(node) => Realised::Pending(format!("Node {node} is taking {address}")),
             AddressState::Carried(node) => Realised::On(node.clone()),
+            AddressState::Impaired(node, why) => Realised::Impaired(node.clone(), why.clone()),
         }
     }
 }
 
 impl Sessions {
-    pub fn new(options: GatewayOptions, recorded: impl IntoIterator<Item = (Name, Session)>, now: Instant) -> Sessions {
+    pub fn new(
+        options: GatewayOptions,
+        recorded: impl IntoIterator<Item = (Name, Session)>,
+        witnesses: WitnessSets,
+        now: Instant,
+    ) -> Sessions {
         let agents = recorded.into_iter().map(|(node, it)| (node, Agent::new(Some(it), now + options.election)));
-        Sessions { options, agents: agents.collect(), hand_overs: HashMap::new(), were_many: now }
+        Sessions {
+            options,
+            agents: agents.collect(),
+            witnesses,
+            overdue: BTreeSet::new(),
+            hand_overs: HashMap::new(),
+            were_many: now,
+        }
     }
 
     /// See [`Agent::open`].
-    pub fn open(&mut self, node: &Name, boot: Name, now: Instant) -> bool {
-        self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now)).open(boot)
+    pub fn open(&mut self, node: &Name, identity: Identity, now: Instant) -> bool {
+        let is_open = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now)).open(identity);
+        if is_open {
+            self.witnesses.close(node);
+        }
+        is_open
+    }
+
+    pub fn close(&mut self, node: &Name) {
+        self.agents.entry(node.clone()).and_modify(Agent::close);
+        self.witnesses.close(node);
+    }
+
+    /// The next order of a Node. See [`Agent::order`].
+    pub fn order(&mut self, node: &Name, has_more: bool, now: Instant) -> Option<v1::NodeOrder> {
+        let mut order = self.agents.get_mut(node)?.order(has_more || self.witnesses.has_unsent(node, now))?;
+        self.witnesses.send(node, &mut order, now);
+        Some(order)
     }
 
     /// See [`Agent::hear`].
     pub fn hear(&mut self, node: &Name, mut report: v1::NodeReport, is_leaving: bool, now: Instant) -> bool {
         let Some(agent) = self.agents.get_mut(node) else { return false };
+        let was_in_doubt = self.witnesses.is_in_doubt();
+        if let Some(identity) = agent.identity() {
+            self.witnesses.hear(node, identity, report.witness.clone(), report.obeyed, now);
+        }
         for hand_over in std::mem::take(&mut report.hand_overs) {
             let held = hand_over.address.parse().ok().filter(|it| agent.may_hold.iter().any(|held| held.contains(it)));
             self.hand_overs.extend(held.map(|address| (address, (now, hand_over))));
         }
-        agent.hear(report, self.options.lease, is_leaving, now)
+        agent.hear(report, &self.options, is_leaving, now) || was_in_doubt != self.witnesses.is_in_doubt()
     }
 
-    /// Whether this leader knows what each Node may hold.
+    /// Whether this leader knows what each Node may hold, or has waited long enough for that.
     pub fn are_known(&self) -> bool {
-        self.agents.values().all(|agent| agent.may_hold.is_some())
+        self.agents.iter().all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
     }
 
     /// The leader did not run or did not lead for this long, so nobody's silence counts for that time.
@@ -96,7 +140,7 @@ impl Sessions {
         self.agents.values_mut().filter(|agent| agent.is_leased()).for_each(|agent| agent.excuse(time));
     }
 
-    /// Ends the sessions whose leases have run out. Returns whether there were any.
+    /// Ends the sessions whose leases have run out, by the witnesses' word too. Returns whether anything has changed.
     pub fn expire(&mut self, decided: &Placements, now: Instant) -> bool {
         let GatewayOptions { lease, vanish_share, .. } = self.options;
         self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER);
@@ -114,18 +158,28 @@ impl Sessions {
         if are_many(at_once) || are_many(count(&has_vanished)) {
             self.were_many = now;
         }
-        let mut has_changed = false;
+        let has_ended = |agent: &Agent| agent.is_leased() && now >= agent.lost_at;
+        let last_end = self.agents.values().filter(|agent| has_ended(agent)).map(|agent| agent.lost_at).max();
+        let (mut has_changed, mut overdue) = (self.witnesses.review(decided, last_end, now), BTreeSet::new());
         for (node, agent) in &mut self.agents {
-            let is_ready = decided.nodes.get(node) == Some(&true);
-            if agent.is_leased() && now >= agent.lost_at {
+            let is_ready = decided.nodes.get(node).is_some_and(|host| host.is_ready);
+            if has_ended(agent) && !self.witnesses.have_cleared(agent.lost_at, now) {
+                overdue.extend((now >= agent.lost_at + OVERDUE).then(|| node.clone()));
+            } else if has_ended(agent) {
                 let stays = is_active(agent) && is_ready && are_many(at_once);
                 warn!(%node, placements_stay = stays, "the lease of an agent has run out");
                 agent.lose(stays, now);
+                self.witnesses.close(node);
                 has_changed = true;
             } else if has_vanished(agent) && (!is_ready || now >= self.were_many + STRAGGLERS) {
                 (agent.wanted, has_changed) = (None, true);
             }
         }
+        for node in overdue.difference(&self.overdue) {
+            warn!(%node, why = self.witnesses.remedy(), "a silent agent may still have a lease");
+        }
+        has_changed |= self.overdue != overdue;
+        self.overdue = overdue;
         has_changed
     }
 
@@ -155,24 +209,43 @@ impl Sessions {
             agent.may_hold.iter().flatten().for_each(|address| holders.entry(*address).or_default().push(node));
         }
         let mut told = HashMap::<Name, BTreeMap<_, _>>::new();
+        let remedy = if self.overdue.is_empty() && !self.witnesses.is_in_doubt() {
+            String::new()
+        } else {
+            self.witnesses.remedy()
+        };
+        let silence = |node: &Name| {
+            self.overdue.contains(node).then(|| format!("the agent of Node {node} is silent, and {remedy}"))
+        };
         let stand = |it: &Item| {
-            let (node, agent) = self.carrier(it)?;
+            let (node, agent) = self.carrier(it, decided)?;
             let waiting = |why: &str| Err(AddressState::Waiting(node.clone(), why.to_owned()));
+            let carried = || {
+                silence(node)
+                    .map_or(AddressState::Carried(node.clone()), |why| AddressState::Impaired(node.clone(), why))
+            };
             if agent.heard.is_none() && agent.may_hold.iter().any(|held| held.contains(&it.address)) {
                 // It has been restarting since before this term.
-                return Ok(AddressState::Carried(node.clone()));
+                return Ok(carried());
             }
             if !agent.was_told(it.address, it.assignment.epoch) {
                 let other = holders.get(&it.address).into_iter().flatten().copied().find(|holder| *holder != node);
                 match other.or(unknown) {
-                    _ if !agent.takes() => return waiting("its agent is not ready"),
-                    Some(other) => return waiting(&format!("Node {other} may still carry it")),
+                    _ if !agent.takes() => {
+                        return waiting(silence(node).as_deref().unwrap_or("its agent is not ready"));
+                    }
+                    Some(other) => {
+                        return waiting(&silence(other).unwrap_or(format!("Node {other} may still carry it")));
+                    }
+                    None if self.witnesses.is_in_doubt() => {
+                        return waiting(&format!("a lease from before the restore may still run, and {remedy}"));
+                    }
                     None => {}
                 }
             }
             told.entry(node.clone()).or_default().entry(it.address).or_insert_with(|| it.assignment.clone());
             Ok(match agent.carried.get(&it.address).filter(|carried| carried.epoch == it.assignment.epoch) {
-                Some(carried) if carried.realised => AddressState::Carried(node.clone()),
+                Some(reported) if reported.realised => carried(),
                 Some(v1::CarriedAddress { obstacle, .. }) if !obstacle.is_empty() => {
                     AddressState::Blocked(format!("Node {node} does not take {}: {obstacle}", it.address))
                 }
@@ -190,7 +263,7 @@ impl Sessions {
     }
 
     /// The Node that is to carry an address, if its agent can.
-    fn carrier<'a>(&'a self, it: &'a Item) -> Result<(&'a Name, &'a Agent), AddressState> {
+    fn carrier<'a>(&'a self, it: &'a Item, decided: &Placements) -> Result<(&'a Name, &'a Agent), AddressState> {
         let address = it.address;
         match &it.place {
             Place::Nowhere => Err(AddressState::Unplaced),
@@ -203,17 +276,32 @@ impl Sessions {
                 ))),
                 _ => Err(AddressState::Waiting(node.clone(), "no agent there carries addresses".to_owned())),
             },
-            Place::Static => {
-                let mut owners =
-                    self.agents.iter().filter(|(_, it)| it.carries() && it.own_addresses.contains(&address));
-                match (owners.next(), owners.next()) {
-                    (Some(owner), None) => Ok(owner),
-                    (Some((one, _)), Some((other, _))) => {
-                        Err(AddressState::Blocked(format!("several Nodes have {address}: {one} and {other}")))
-                    }
-                    (None, _) => Err(AddressState::Blocked(format!("no Node has {address} on an interface"))),
-                }
+            Place::Static(owner) => self.owner(address, owner, decided).map_err(AddressState::Blocked),
+        }
+    }
+
+    /// The Node of a static Egress IP. Another Node does not get it, nor take it from this one, by listing it too.
+    fn owner(&self, address: IpAddr, owner: &Owner, decided: &Placements) -> Result<(&Name, &Agent), String> {
+        let hosts = |agent: &Agent| agent.may_hold.as_ref().is_some_and(|held| held.contains(&address));
+        let listing = self.agents.iter().filter(|(_, it)| it.carries() && it.own_addresses.contains(&address));
+        let mut owners: Vec<_> = listing.collect();
+        let first = owners.first().map(|(node, _)| *node).ok_or(format!("no Node has {address} on an interface"))?;
+        owners.retain(|(node, _)| decided.nodes.get(*node).is_some_and(|host| !host.is_drained));
+        match owner {
+            _ if owners.is_empty() => return Err(format!("Node {first} has {address}, but is drained")),
+            Owner::Only(named) => owners.retain(|(node, _)| *node == named),
+            Owner::Any if !owners.iter().any(|(_, agent)| hosts(agent)) => {}
+            Owner::Any | Owner::Unknown => owners.retain(|(_, agent)| hosts(agent)),
+        }
+        match (&owners[..], owner) {
+            ([only], _) => Ok(*only),
+            ([(one, _), (other, _), ..], _) => Err(format!(
+                "several Nodes have {address}: {one} and {other}: name one in the annotation holdfast.dev/static-node"
+            )),
+            ([], Owner::Only(named)) => {
+                Err(format!("holdfast.dev/static-node names Node {named}, which is drained or lacks {address}"))
             }
+            ([], _) => Err("the leader has not listed the Egresses yet".to_owned()),
         }
     }
 }

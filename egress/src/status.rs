@@ -17,6 +17,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::options::GatewayOptions;
 use super::sessions::{AddressState, Sessions};
+use crate::health::Health;
 use crate::lease::{Agent, millis};
 use crate::placements::Placements;
 
@@ -94,7 +95,7 @@ impl AddressStates {
             AddressState::Carried(_) => "realised",
             AddressState::Unplaced => "unplaced",
             AddressState::Waiting(..) | AddressState::Taking(_) => "pending",
-            AddressState::Blocked(_) => "blocked",
+            AddressState::Blocked(_) | AddressState::Impaired(..) => "blocked",
         };
         let states: Vec<_> = sessions.agents.values().filter_map(Agent::state).map(SessionState::name).collect();
         gateway.count(&states, &standings.iter().map(state).collect::<Vec<_>>());
@@ -129,8 +130,12 @@ impl AddressStates {
         self.0.is_some()
     }
 
+    pub fn realised(&self, egress: &Name, address: IpAddr) -> Option<Realised> {
+        Some(self.0.as_ref()?.get(&(egress.clone(), address))?.standing.realised(address))
+    }
+
     /// It is `None` before the first update.
-    pub fn describe(&self, sessions: &Sessions) -> Option<v1::DescribeResponse> {
+    pub fn describe(&self, gateway: &Gateway, sessions: &Sessions, health: &Health) -> Option<v1::DescribeResponse> {
         let now = Instant::now();
         let session = |(node, agent): (&Name, &Agent)| v1::NodeSession {
             node: node.to_string(),
@@ -138,10 +143,13 @@ impl AddressStates {
             lease_left_ms: if agent.is_leased() { millis(agent.lost_at - now) } else { 0 },
             silent_ms: agent.heard.map(|heard| millis(now - heard)),
             trouble: agent.trouble.clone(),
+            witness: sessions.witnesses.is_member(node),
+            warnings: health.warnings(node, now),
         };
         let address = |((egress, address), it): (&(Name, IpAddr), &Since)| {
             let (node, why_not) = match it.standing.realised(*address) {
                 Realised::On(node) => (node.to_string(), String::new()),
+                Realised::Impaired(node, why) => (node.to_string(), why),
                 Realised::Pending(why) | Realised::Blocked(why) => (String::new(), why),
                 Realised::Unplaced => Default::default(),
             };
@@ -151,6 +159,9 @@ impl AddressStates {
             v1::RealisedAddress { egress, address, node, why_not, since: timestamp(it.time), packets, bytes }
         };
         let addresses = self.0.as_ref()?.iter().map(address).collect();
-        Some(v1::DescribeResponse { enabled: true, sessions: sessions.agents.iter().map(session).collect(), addresses })
+        let selected_pods =
+            gateway.view.selected_pods().into_iter().map(|(egress, pods)| (egress.to_string(), pods)).collect();
+        let sessions = sessions.agents.iter().map(session).collect();
+        Some(v1::DescribeResponse { enabled: true, sessions, addresses, selected_pods })
     }
 }

@@ -129,9 +129,12 @@ pub struct Flags {
     /// Let the agents of Nodes carry Egress addresses and their traffic [default: off]
     #[arg(long, env = "HOLDFAST_EGRESS_GATEWAY", value_enum, value_name = "SETTING", help_heading = "Egress gateway")]
     egress_gateway: Option<Gateway>,
-    /// How long a Node carries its addresses after a heartbeat. It must outlast two elections [default: 3s]
+    /// How long a Node carries its addresses after a heartbeat, 1s to 10m [default: 3s]
     #[arg(long, env = "HOLDFAST_EGRESS_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
     egress_lease: Option<String>,
+    /// The longest lease that a stopping agent may leave to its successor, 0s to 10m [default: 60s]
+    #[arg(long, env = "HOLDFAST_EGRESS_RESTART_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
+    egress_restart_lease: Option<String>,
     /// If this share of the agents falls silent at once, and at least two, their placements stay [default: 50]
     #[arg(long, env = "HOLDFAST_EGRESS_VANISH_SHARE", value_name = "PERCENT", help_heading = "Egress gateway")]
     egress_vanish_share: Option<usize>,
@@ -324,7 +327,7 @@ impl Flags {
             name data_dir listen advertise initial_members resolve cluster_token policy default_capacity
             cert_file key_file trusted_ca_file replica_organization roles_file plaintext
             log_format log_level metrics_listen kubernetes node_grace node_stable status_rate pace_tenants
-            recheck_period egress_gateway egress_lease egress_vanish_share
+            recheck_period egress_gateway egress_lease egress_restart_lease egress_vanish_share
             entry_commands entry_bytes waiting_commands waiting_bytes
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             row_check archive archive_log archive_period archive_keep
@@ -473,8 +476,14 @@ impl Flags {
         let (setting, liveness) = match self.egress_gateway {
             Some(Gateway::On) => ("on", Liveness::Session),
             Some(Gateway::ReadyNodes) => ("ready-nodes", Liveness::Both),
-            None if self.egress_lease.is_some() || self.egress_vanish_share.is_some() => {
-                return Err(missing("egress-gateway", "egress-lease and egress-vanish-share count only with it"));
+            None if self.egress_lease.is_some()
+                || self.egress_restart_lease.is_some()
+                || self.egress_vanish_share.is_some() =>
+            {
+                return Err(missing(
+                    "egress-gateway",
+                    "egress-lease, egress-restart-lease and egress-vanish-share count only with it",
+                ));
             }
             Some(Gateway::Off) | None => return Ok(None),
         };
@@ -490,20 +499,19 @@ impl Flags {
             None => return Err(refuse("egress-gateway", setting, "only with --kubernetes")),
         }
         let lease = duration("egress-lease", self.egress_lease.clone(), Duration::from_secs(3))?;
-        // An election takes a moment after its timeout. A lease must also outlast some heartbeats of the agent.
-        let shortest = ((node.timings.election_max + Duration::from_millis(100)) * 2).max(Duration::from_secs(2));
-        if !(shortest..=LEASE_MAX).contains(&lease) {
-            let allowed = format!(
-                "{}ms to 10m with this election-max, so that a leader's death drops no address",
-                shortest.as_millis()
-            );
-            return Err(refuse("egress-lease", format!("{lease:?}"), &allowed));
+        if !(Duration::from_secs(1)..=LEASE_MAX).contains(&lease) {
+            return Err(refuse("egress-lease", format!("{lease:?}"), "1s to 10m"));
+        }
+        let restart_lease =
+            duration("egress-restart-lease", self.egress_restart_lease.clone(), Duration::from_mins(1))?;
+        if restart_lease > LEASE_MAX {
+            return Err(refuse("egress-restart-lease", format!("{restart_lease:?}"), "0s to 10m"));
         }
         let vanish_share = self.egress_vanish_share.unwrap_or(50);
         if !(1..=100).contains(&vanish_share) {
             return Err(refuse("egress-vanish-share", vanish_share, "1 to 100"));
         }
-        Ok(Some(GatewayOptions { liveness, lease, election: node.timings.election_min, vanish_share }))
+        Ok(Some(GatewayOptions { liveness, lease, restart_lease, election: node.timings.election_min, vanish_share }))
     }
 
     fn members(&self) -> Result<Vec<(String, String)>, Error> {

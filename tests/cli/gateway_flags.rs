@@ -8,11 +8,12 @@ fn a_replica_refuses_a_gateway_that_cannot_work() {
     for (options, named) in [
         ("--kubernetes=antrea", "antrea"),
         ("", "kubernetes"),
-        ("--kubernetes=standalone --egress-lease=2900ms", "egress-lease"),
+        ("--kubernetes=standalone --egress-lease=900ms", "egress-lease"),
+        ("--kubernetes=standalone --egress-restart-lease=11m", "egress-restart-lease"),
     ] {
         let mut serve = command();
         serve.args(["serve", "--name=a", "--listen", &listen, &format!("--initial-members=a={listen}")]);
-        serve.args(["--egress-gateway=on", "--election-min=1s", "--election-max=1400ms"]);
+        serve.args(["--egress-gateway=on"]);
         let mut replica = Process::start(serve.args(options.split_whitespace()).arg("--data-dir").arg(data.path()));
         let code = replica.end();
         let said = replica.output().join("\n").to_lowercase();

@@ -7,7 +7,7 @@ use xshell::{Cmd, Shell, cmd};
 
 use crate::build;
 use crate::prerequisites::Prerequisite::{self, Faketime, Root};
-use crate::prerequisites::{self, BUILDAH, IP, MKFS, NFT, PKILL, RUNC};
+use crate::prerequisites::{self, BUILDAH, IP, IPTABLES, MKFS, NFT, PKILL, RUNC};
 use crate::tools::{self, Tool};
 
 /// Test targets that need the same things.
@@ -40,7 +40,7 @@ pub const APISERVER: Tier = Tier {
 pub const EGRESS: Tier = Tier {
     name: "egress",
     selection: "--test egress",
-    prerequisites: &[Root, Faketime, IP, NFT],
+    prerequisites: &[Root, Faketime, IP, IPTABLES, NFT],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |_| Ok(()),
 };
@@ -48,7 +48,7 @@ pub const EGRESS: Tier = Tier {
 pub const KUBELET: Tier = Tier {
     name: "kubelet",
     selection: "--test kubelet",
-    prerequisites: &[Root, BUILDAH, IP, NFT, PKILL, RUNC],
+    prerequisites: &[Root, BUILDAH, IP, IPTABLES, NFT, PKILL, RUNC],
     tools: &[Tool::Kubernetes, Tool::Etcd, Tool::Containerd],
     build: |sh| build::image(sh, Path::new(&sh.var("HOLDFAST_TEST_BINARY")?)),
 };

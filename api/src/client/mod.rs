@@ -318,6 +318,8 @@ calls! {
     leave(LeaveRequest) -> LeaveResponse, agent, Idempotent;
     /// The sessions of agents, and which Node really carries each Egress address.
     describe(DescribeRequest) -> DescribeResponse, gateway, Read;
+    /// With which source a Pod's traffic leaves the cluster, and why.
+    explain_pod(ExplainPodRequest) -> ExplainPodResponse, gateway, Read;
 }
 
 /// Collects a stream. A stream without a message is an error.

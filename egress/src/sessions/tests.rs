@@ -1,18 +1,27 @@
-//! Leaders and modelled Nodes, with late messages, lost streams, restarts and slow clocks.
+//! Leaders and modelled Nodes, with late messages, lost streams, restarts, outages and slow clocks.
+//!
+//! A modelled witness vouches whenever it is asked, because safety must not rest on when it does.
 
 use std::collections::VecDeque;
 
 use holdfast_statemachine::session::Liveness;
+use holdfast_statemachine::witness::{WitnessSet, Witnesses};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::placements::Host;
 
 const LEASE: Duration = Duration::from_secs(3);
 const LAST_LEASE: Duration = Duration::from_secs(20);
 /// The election timeout is only a further margin, so the argument must hold without it.
-const OPTIONS: GatewayOptions =
-    GatewayOptions { liveness: Liveness::Session, lease: LEASE, election: Duration::ZERO, vanish_share: 50 };
+const OPTIONS: GatewayOptions = GatewayOptions {
+    liveness: Liveness::Session,
+    lease: LEASE,
+    restart_lease: LAST_LEASE,
+    election: Duration::ZERO,
+    vanish_share: 50,
+};
 
 /// A Node's kernel and agent. Two machines have the name `n0`.
 #[derive(Default)]
@@ -28,6 +37,17 @@ struct Machine {
     is_heard: bool,
     reports: VecDeque<v1::NodeReport>,
     orders: VecDeque<v1::NodeOrder>,
+    is_candidate: bool,
+    witnesses: v1::WitnessConfig,
+    vouches: u64,
+    /// When the lease was armed that it asks the witnesses for, and those that have vouched.
+    ballot: Option<(Instant, BTreeSet<Name>)>,
+}
+
+impl Machine {
+    fn generation(&self) -> u64 {
+        self.witnesses.sets.last().map_or(0, |set| set.generation)
+    }
 }
 
 struct World {
@@ -35,22 +55,38 @@ struct World {
     leader: Sessions,
     ledger: BTreeMap<Name, Session>,
     entry: Option<Vec<(Name, Option<Session>)>>,
+    cluster: u64,
+    witnesses: Option<Witnesses>,
+    witness_entry: Option<Witnesses>,
+    extensions: usize,
     decided: Placements,
     machines: Vec<Machine>,
 }
 
 impl World {
-    fn new() -> World {
+    fn new(has_witnesses: bool) -> World {
         let (now, names) = (Instant::now(), ["n0", "n1", "n2", "n3", "n0"].map(Name::from));
         let address = |last| {
             let address = IpAddr::from([192, 0, 2, last]);
             let assignment = v1::Assignment { address: address.to_string(), ..Default::default() };
-            Item { egress: "e".into(), address, place: Place::Nowhere, assignment, at: 0 }
+            Item { egress: "e".into(), address, pool: None, place: Place::Nowhere, assignment, at: 0 }
         };
-        let nodes = names.iter().map(|name| (name.clone(), true)).collect();
+        let nodes = names.iter().map(|name| (name.clone(), Host { is_ready: true, ..Host::default() })).collect();
         let decided = Placements { addresses: (0..4).map(address).collect(), nodes, ..Placements::default() };
-        let machines = names.map(|name| Machine { name, ..Machine::default() }).into();
-        World { now, leader: Sessions::new(OPTIONS, [], now), ledger: BTreeMap::new(), entry: None, decided, machines }
+        let machines = names.map(|name| Machine { name, is_candidate: has_witnesses, ..Machine::default() }).into();
+        let leader = Sessions::new(OPTIONS, [], WitnessSets::new(1, None, now), now);
+        World {
+            now,
+            leader,
+            ledger: BTreeMap::new(),
+            entry: None,
+            cluster: 1,
+            witnesses: None,
+            witness_entry: None,
+            extensions: 0,
+            decided,
+            machines,
+        }
     }
 
     fn place(&mut self, address: usize, machine: usize) {
@@ -61,7 +97,9 @@ impl World {
 
     fn connect(&mut self, at: usize) {
         let name = self.machines[at].name.clone();
-        if self.leader.open(&name, format!("boot{at}").into(), self.now) {
+        let identity = Identity { machine: format!("machine{at}").into(), boot: format!("boot{at}").into() };
+        self.leader.witnesses.note_identity(&name, &identity);
+        if self.leader.open(&name, identity, self.now) {
             self.machines.iter_mut().filter(|it| it.name == name).for_each(|it| it.is_heard = false);
             let machine = &mut self.machines[at];
             (machine.reports, machine.orders, machine.obeyed, machine.is_stopping) = Default::default();
@@ -77,8 +115,45 @@ impl World {
             obeyed: machine.obeyed,
             carried: machine.carried.clone(),
             last_lease_ms: machine.is_stopping.then_some(LAST_LEASE.as_secs() * 1000),
+            witness: Some(v1::WitnessReport {
+                is_candidate: machine.is_candidate,
+                vouches: machine.vouches,
+                generation: machine.generation(),
+                sets: machine.witnesses.sets.clone(),
+            }),
             ..Default::default()
         });
+    }
+
+    fn ask(&mut self, at: usize) {
+        self.machines[at].ballot = Some((self.now, BTreeSet::new()));
+    }
+
+    fn vouch(&mut self, witness: usize, holder: usize) {
+        let (by, to) = (&self.machines[witness], &self.machines[holder]);
+        let has_key = to.witnesses.keys.get(&*by.name)
+            == Some(&holdfast_api::gateway::derive_key(&by.witnesses.own_key, &to.name));
+        let name = by.name.clone();
+        if let Some((_, vouched)) = self.machines[holder].ballot.as_mut().filter(|_| has_key) {
+            vouched.insert(name);
+            self.machines[witness].vouches += 1;
+        }
+    }
+
+    fn extend(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        let ballot = machine.ballot.take_if(|(_, vouched)| vouched.len() > machine.witnesses.keys.len() / 2);
+        if let Some((armed, _)) = ballot.filter(|_| machine.lease_end > Some(self.now)) {
+            machine.lease_end = Some(armed + LEASE.mul_f64(1.03));
+            self.extensions += 1;
+        }
+    }
+
+    /// A machine renews its lease by these witnesses.
+    fn renew(&mut self, at: usize, witnesses: impl IntoIterator<Item = usize>) {
+        self.ask(at);
+        witnesses.into_iter().for_each(|witness| self.vouch(witness, at));
+        self.extend(at);
     }
 
     fn deliver(&mut self, at: usize) {
@@ -100,6 +175,11 @@ impl World {
         if let Some(assignments) = order.assignments {
             machine.carried = assignments.items.into_iter().map(carry).collect();
         }
+        if let Some(config) =
+            order.witnesses.filter(|it| it.sets.last().is_some_and(|it| it.generation >= machine.generation()))
+        {
+            (machine.witnesses, machine.ballot) = (config, None);
+        }
         machine.obeyed = order.number;
         if order.lease != 0 {
             let length = if order.farewell { LAST_LEASE } else { LEASE };
@@ -108,6 +188,10 @@ impl World {
     }
 
     fn commit(&mut self) {
+        if let Some(row) = self.witness_entry.take() {
+            self.witnesses = Some(row);
+            self.leader.witnesses.recorded(self.now);
+        }
         let Some(entry) = self.entry.take() else { return };
         for (node, session) in entry {
             self.ledger.remove(&node);
@@ -117,7 +201,9 @@ impl World {
     }
 
     fn elect(&mut self) {
-        (self.leader, self.entry) = (Sessions::new(OPTIONS, self.ledger.clone(), self.now), None);
+        let witnesses = WitnessSets::new(self.cluster, self.witnesses.as_ref(), self.now);
+        self.leader = Sessions::new(OPTIONS, self.ledger.clone(), witnesses, self.now);
+        (self.entry, self.witness_entry) = (None, None);
         self.machines.iter_mut().for_each(|machine| machine.is_heard = false);
     }
 
@@ -126,10 +212,12 @@ impl World {
         let standings = self.leader.assign(&self.decided);
         self.entry = self.entry.take().or_else(|| Some(self.leader.propose()).filter(|it| !it.is_empty()));
         for machine in self.machines.iter_mut().filter(|machine| machine.is_heard) {
-            let agent = self.leader.agents.get_mut(&machine.name).filter(|agent| agent.has_stream());
-            machine.is_heard = agent.is_some();
-            machine.orders.extend(agent.and_then(|agent| agent.order(false)));
+            machine.is_heard = self.leader.agents.get(&machine.name).is_some_and(Agent::has_stream);
+            machine.orders.extend(self.leader.order(&machine.name, false, self.now));
         }
+        let blank = WitnessSet { generation: 1, lease: 3_000, key: rand::random(), members: Vec::new() };
+        let row = self.leader.witnesses.propose(&self.leader.agents, &self.decided, &BTreeSet::new(), blank, self.now);
+        self.witness_entry = row.or(self.witness_entry.take());
         standings
     }
 
@@ -161,18 +249,26 @@ impl World {
 
 #[test]
 fn no_two_nodes_ever_answer_for_one_address_and_in_the_end_one_does() {
+    let mut extensions = 0;
     for seed in 0..100 {
-        let (mut random, mut world) = (StdRng::seed_from_u64(seed), World::new());
+        let (mut random, mut world) = (StdRng::seed_from_u64(seed), World::new(seed % 4 != 0));
         (0..4).for_each(|at| world.place(at, at));
+        // A stalled machine does not reach the leader, but may reach the witnesses. In an outage all are stalled.
         let mut stalled = [false; 5];
-        for _ in 0..2_000 {
+        for _ in 0..3_000 {
             let at = random.random_range(0..5);
-            match random.random_range(0..200) {
+            match random.random_range(0..300) {
                 0 => world.elect(),
                 1..4 => stalled[at] = random.random_bool(0.4),
                 4..9 => world.place(random.random_range(0..4), at),
                 9..15 => world.commit(),
                 15..35 => world.now += Duration::from_millis(random.random_range(0..400)),
+                200 if random.random_bool(0.5) => stalled = [random.random_bool(0.3); 5],
+                200..203 => world.machines[at].is_candidate = seed % 4 != 0 && random.random_bool(0.9),
+                203..208 => world.ask(at),
+                208..230 if stalled[at] => world.vouch(random.random_range(0..5), at),
+                230..240 => world.extend(at),
+                240..300 if stalled[at] => world.renew(at, (0..5).filter(|it| stalled[*it] || seed % 2 == 0)),
                 _ if stalled[at] => {}
                 35..37 => world.machines[at].is_stopping = true,
                 37..40 => world.connect(at),
@@ -184,16 +280,65 @@ fn no_two_nodes_ever_answer_for_one_address_and_in_the_end_one_does() {
             world.lead();
             world.assert_fenced(seed);
         }
+        // The second machine of `n0` may be a witness, and never answers again.
+        world.decided.nodes.entry("n0".into()).and_modify(|host| host.is_stopped = true);
         (0..4).for_each(|at| world.connect(at));
-        let standings = world.run(0..4, 60);
+        let standings = world.run(0..4, 80);
         assert!(standings.iter().all(|it| matches!(it, AddressState::Carried(_))), "seed {seed}: {standings:?}");
+        extensions += world.extensions;
     }
+    assert!(extensions > 1_000, "only {extensions} leases were renewed by witnesses");
+}
+
+/// Four machines are witnesses, and `n3` hosts address 0.
+fn with_witnesses() -> World {
+    let mut world = World::new(true);
+    world.place(0, 3);
+    world.run(0..4, 20);
+    assert_eq!(world.witnesses.iter().flat_map(|it| &it.sets).map(|it| it.members.len()).collect::<Vec<_>>(), [4]);
+    world
+}
+
+#[test]
+fn a_failed_node_is_lost_a_roll_call_after_its_lease() {
+    let mut world = with_witnesses();
+    world.place(0, 0);
+    assert_eq!(world.run(0..3, 9)[0].node(), Some(&"n0".into()));
+    assert_eq!(world.machines[0].carried.len(), 1);
+    world.run(0..3, 12);
+    assert_eq!(world.witnesses.iter().flat_map(|it| &it.sets).map(|it| it.members.len()).collect::<Vec<_>>(), [3]);
+}
+
+#[test]
+fn without_most_witnesses_an_address_stays_until_an_operator_fences_them() {
+    let mut world = with_witnesses();
+    world.place(0, 0);
+    let state = world.run(0..1, 60).remove(0);
+    assert!(matches!(&state, AddressState::Waiting(_, why) if why.contains("if n1, n2, n3 will not")), "{state:?}");
+    world.decided.nodes.entry("n1".into()).and_modify(|host| host.is_stopped = true);
+    assert_eq!(world.run(0..1, 12)[0], AddressState::Carried("n0".into()));
+}
+
+#[test]
+fn a_restored_leader_waits_for_the_witnesses_that_its_ledger_lacks() {
+    let mut world = with_witnesses();
+    (world.cluster, world.ledger, world.witnesses) = (2, BTreeMap::new(), None);
+    world.elect();
+    world.place(0, 0);
+    for _ in 0..40 {
+        world.renew(3, 1..4);
+        world.run(0..1, 1);
+        world.assert_fenced(0);
+    }
+    assert!(world.machines[3].lease_end > Some(world.now));
+    assert_eq!(world.run(0..3, 14)[0], AddressState::Carried("n0".into()));
+    world.assert_fenced(0);
 }
 
 #[test]
 fn sessions_that_end_at_once_vanish_and_those_that_end_in_turn_do_not() {
     let states = |world: &World| world.ledger.values().map(|it| it.state.name()).collect::<Vec<_>>().join(" ");
-    let mut world = World::new();
+    let mut world = World::new(false);
     world.run(0..4, 4);
     world.run(0..3, 1);
     world.run(0..2, 60);
@@ -208,7 +353,7 @@ fn sessions_that_end_at_once_vanish_and_those_that_end_in_turn_do_not() {
 
 #[test]
 fn silence_does_not_count_while_the_leader_does_not_run() {
-    let mut world = World::new();
+    let mut world = World::new(false);
     world.run(0..1, 4);
     world.now += LEASE * 10;
     world.leader.excuse(LEASE * 10);
@@ -218,7 +363,7 @@ fn silence_does_not_count_while_the_leader_does_not_run() {
 
 #[test]
 fn a_node_that_does_not_give_an_address_up_loses_it_however_often_it_connects() {
-    let mut world = World::new();
+    let mut world = World::new(false);
     world.place(0, 0);
     world.run(0..2, 4);
     world.place(0, 1);
@@ -233,7 +378,7 @@ fn a_node_that_does_not_give_an_address_up_loses_it_however_often_it_connects() 
 
 #[test]
 fn no_lease_is_granted_before_the_ledger_has_it() {
-    let mut world = World::new();
+    let mut world = World::new(false);
     world.connect(0);
     for is_stopping in [false, true] {
         world.machines[0].is_stopping = is_stopping;

@@ -80,6 +80,11 @@ impl Claim {
         }
     }
 
+    /// The address is on its interface, newly or again.
+    pub fn announce(&mut self) {
+        (self.phase, self.obstacle, self.next) = (Claim::CARRIED, None, self.next.min(Instant::now()));
+    }
+
     pub fn obstruct(&mut self, why: String, now: Instant) {
         (self.phase, self.obstacle, self.next) = (Claim::PROBING, Some(why), now + CONFLICT);
     }

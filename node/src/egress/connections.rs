@@ -1,70 +1,47 @@
 //! Keeps conntrack in step with the plan. A connection keeps the source that it began with, whatever the tables say.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use holdfast_api::v1;
 use tracing::warn;
 
-use super::desired_state::tracked;
 use super::plan::{Plan, Pod, Verdict};
+use super::ruleset;
 use crate::netlink::conntrack::{Connection, Entry};
+use crate::netlink::nft::Transaction;
 use crate::netlink::socket::Netlink;
 use crate::netlink::tickle;
 
-/// The most connections that are handed over at once. They are part of a heartbeat, which must stay below 4 MiB.
-const HANDED_MAX: usize = 30_000;
-
-/// The connections of addresses that this Node gives up.
-pub fn export(netlink: &Netlink, addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<v1::HandOver>> {
-    let mut entries = Entry::list(netlink, |it| addresses.contains(&it.source.ip()) && it.can_be_added())?;
-    // Established connections have the longest timeouts.
-    entries.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.connection.timeout_seconds));
-    let mut all: BTreeMap<_, _> = addresses.iter().map(|address| (*address, Vec::new())).collect();
-    for Entry { connection, .. } in entries.iter().take(HANDED_MAX) {
-        all.entry(connection.source.ip()).or_default().push(tracked(connection));
-    }
-    Ok(all
-        .into_iter()
-        .map(|(address, connections)| v1::HandOver { address: address.to_string(), connections })
-        .collect())
-}
-
-/// Takes over the connections of another Node, as far as they are of Pods that the leader has named.
-pub fn import(netlink: &Netlink, plan: &Plan, connections: impl Iterator<Item = Connection>) -> io::Result<()> {
-    let key = |it: &Connection| (it.protocol, it.client, it.server);
-    let pod =
-        |it: &Connection| plan.pods.get(&it.client.ip()).filter(|pod| pod.verdict == Verdict::Snat(it.source.ip()));
-    let mut handed: HashMap<_, _> = connections.filter(|it| pod(it).is_some()).map(|it| (key(&it), it)).collect();
-    // The connections of this Node's own Pods are tracked here already, on their way into the tunnel.
-    let has_local = handed.values().any(|it| pod(it).is_some_and(|pod| pod.is_local));
-    let local = if has_local { Entry::list(netlink, |it| handed.contains_key(&key(it)))? } else { Vec::new() };
-    let mut result = Ok(());
-    for entry in local {
-        let Some(connection) = handed.remove(&key(&entry.connection)) else { continue };
-        entry.remove(netlink)?;
-        result = result.and(Connection { asked: entry.connection.asked, ..connection }.add(netlink));
-    }
-    // Another Node's word must not keep this one from carrying the address.
-    if let Err(error) = handed.values().map(|it| it.add(netlink)).fold(result, Result::and) {
-        warn!(%error, "not all connections are taken over");
-    }
-    Ok(())
-}
-
 /// The selected Pods for which conntrack was last put right.
-pub struct Swept(BTreeMap<IpAddr, Mapping>);
+pub struct Swept {
+    mappings: BTreeMap<IpAddr, Mapping>,
+    /// Whether the tables were incomplete since, so that any Pod may have connections with a wrong source.
+    is_in_doubt: bool,
+}
 
+#[derive(Clone)]
 struct Mapping {
     /// It is `None` for a Pod that only a predecessor's tables show.
     uid: Option<String>,
+    is_local: bool,
+    /// It is empty if the leader does not say.
+    egress: String,
     /// The source that its connections need on this Node.
     source: IpAddr,
     /// For a Pod of this Node, the Node that really carries its Egress address.
     way: Option<String>,
     /// The Egress address that it had when it last had a way.
     known_as: Option<IpAddr>,
+}
+
+/// What becomes of a connection.
+#[derive(Debug, PartialEq)]
+enum Fate {
+    Stays,
+    /// The Egress IP has moved to the Pod's Node or away from it. With this source, the other end sees no change.
+    Converted(IpAddr),
+    Ends,
 }
 
 impl Mapping {
@@ -77,73 +54,133 @@ impl Mapping {
         };
         let is_open = pod.route.realised || source != address;
         let way = (pod.is_local && is_open).then(|| pod.route.egress_node.clone());
-        let known_as = if way.is_some() { pod.route.source.parse().ok() } else { before.and_then(|it| it.known_as) };
-        Some(Mapping { uid: Some(pod.route.pod_uid.clone()), source, way, known_as })
+        let (uid, egress) = (Some(pod.route.pod_uid.clone()), pod.route.egress.clone());
+        let mut mapping = Mapping { uid, is_local: pod.is_local, egress, source, way, known_as: None };
+        let former = before.filter(|it| mapping.has_egress_of(it)).and_then(|it| it.known_as);
+        mapping.known_as = if mapping.way.is_some() { pod.route.source.parse().ok() } else { former };
+        Some(mapping)
     }
 
-    /// Whether the connections of an earlier mapping need nothing. Listing them takes milliseconds, which count in a move.
+    fn has_egress_of(&self, before: &Mapping) -> bool {
+        let is_same_egress = self.egress == before.egress || self.egress.is_empty() || before.egress.is_empty();
+        before.uid.is_none() || (self.uid == before.uid && is_same_egress)
+    }
+
+    /// Whether the other ends of an earlier mapping's connections still see the same source.
+    fn keeps_source_of(&self, before: &Mapping) -> bool {
+        self.has_egress_of(before) && before.known_as.is_none_or(|it| self.known_as == Some(it))
+    }
+
+    /// Whether those connections need nothing. Listing them takes milliseconds, which count in a move.
     fn continues(&self, before: &Mapping) -> bool {
-        (&self.uid, self.source) == (&before.uid, before.source) && (self.way.is_none() || self.way == before.way)
+        let has_same_way = self.source == before.source && (self.way.is_none() || self.way == before.way);
+        before.uid.is_some() && self.keeps_source_of(before) && has_same_way
     }
 
-    /// Whether those connections can go on now. Under another address a tickle would only have them reset, although
-    /// their own may come back.
-    fn resumes(&self, before: &Mapping) -> bool {
-        self.way.is_some() && (before.uid.is_none() || self.known_as == before.known_as)
+    /// `source` is what conntrack gives the connection on this Node.
+    fn fate(&self, before: &Mapping, pod: IpAddr, source: IpAddr) -> Fate {
+        let was_right = source == before.source || (before.uid.is_none() && Some(source) == self.known_as);
+        match () {
+            () if !self.keeps_source_of(before) => Fate::Ends,
+            () if source == self.source => Fate::Stays,
+            () if self.is_local && was_right && (source == pod || self.source == pod) => Fate::Converted(self.source),
+            () => Fate::Ends,
+        }
     }
 }
 
 impl Swept {
     pub fn inherited(selected: impl Iterator<Item = IpAddr>) -> Swept {
-        Swept(selected.map(|pod| (pod, Mapping { uid: None, source: pod, way: None, known_as: None })).collect())
+        let mapping =
+            |source| Mapping { uid: None, is_local: false, egress: String::new(), source, way: None, known_as: None };
+        Swept { mappings: selected.map(|pod| (pod, mapping(pod))).collect(), is_in_doubt: false }
     }
 
-    /// Removes the connections whose mapping has ended, and gives the others the source that they need here.
+    pub fn doubt(&mut self) {
+        self.is_in_doubt = true;
+    }
+
+    /// The Pods of this Node that were selected at the last sweep, and are no longer.
+    pub fn deselected(&self, plan: &Plan) -> BTreeSet<IpAddr> {
+        let unselected = plan.local_pods().filter(|(_, pod)| !pod.route.selected).map(|(address, _)| address);
+        unselected.filter(|address| self.mappings.contains_key(address)).collect()
+    }
+
+    /// Ends the connections whose source has changed, and gives the others the source that they need here.
     ///
-    /// A Pod of this Node whose way out has moved is tickled. The server has missed the Pod's last acknowledgements, and
-    /// would wait for its timer. After a failure, the next Egress Node also learns of a connection only from the Pod.
+    /// A Pod of this Node is tickled on its TCP connections. If one has ended, the Pod's answer gets a reset. If it goes
+    /// on, the server has missed the Pod's last acknowledgements and would wait for its timer, and after a failure the
+    /// next Egress Node learns of it only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
-        let before = &self.0;
+        let before = &self.mappings;
         let mapped = plan.pods.iter().filter_map(|(at, pod)| Some((*at, Mapping::of(*at, pod, before.get(at))?)));
         let now: BTreeMap<_, _> = mapped.collect();
-        let is_same = |pod: &IpAddr| now.get(pod).zip(before.get(pod)).is_some_and(|(now, then)| now.continues(then));
+        let both = |pod: &IpAddr| now.get(pod).zip(before.get(pod));
+        let is_same = |pod: &IpAddr| !self.is_in_doubt && both(pod).is_some_and(|(now, then)| now.continues(then));
         let changed: BTreeSet<IpAddr> = before.keys().chain(now.keys()).copied().filter(|pod| !is_same(pod)).collect();
-        let is_own = |address| plan.network.theirs().any(|it| it.network.addr() == address);
-        let has_changed = |it: &Connection| {
-            let (pod, server) = (it.client.ip(), it.server.ip());
-            let is_plain = (it.source, it.server) == (it.client, it.asked);
-            let stays_on_lan = || is_plain && plan.near.contains(server) && plan.is_bridged(pod);
-            changed.contains(&pod) && !plan.internal.contains(server) && !is_own(server) && !stays_on_lan()
-        };
-        let entries = if changed.is_empty() { Vec::new() } else { Entry::list(netlink, has_changed)? };
-        let mut stalled = Vec::new();
+        let is_affected = |it: &Connection| changed.contains(&it.client.ip()) && !is_exempt(plan, it);
+        let entries = if changed.is_empty() { Vec::new() } else { Entry::list(netlink, is_affected)? };
+
+        let (mut ended, mut tickled, mut resetting) = (Vec::new(), Vec::new(), BTreeSet::new());
         for entry in entries {
-            let (pod, source) = (entry.connection.client.ip(), entry.connection.source.ip());
-            let former = before.get(&pod).and_then(|it| it.uid.as_ref());
-            let same = now.get(&pod).filter(|it| former.is_none() || former == it.uid.as_ref());
-            if same.zip(before.get(&pod)).is_some_and(|(now, then)| now.resumes(then))
-                && entry.connection.is_established()
-            {
-                stalled.push(entry.connection);
-            }
-            if same.is_some_and(|it| it.source == source) {
-                continue;
-            }
-            entry.remove(netlink)?;
-            // The address has moved to the Pod's Node or away from it, and the other end sees no change.
-            let has_moved = |it: &Pod| it.is_local && (source == pod || it.route.source.parse() == Ok(source));
-            if let Some(needed) = same.filter(|_| has_moved(&plan.pods[&pod]) && entry.connection.can_be_added()) {
-                Connection {
-                    source: SocketAddr::new(needed.source, entry.connection.client.port()),
-                    ..entry.connection
+            let (connection, pod) = (entry.connection, entry.connection.client.ip());
+            let fate = both(&pod).map_or(Fate::Ends, |(now, then)| now.fate(then, pod, connection.source.ip()));
+            match fate {
+                Fate::Stays => {}
+                Fate::Converted(source) if connection.can_be_added() => {
+                    let source = SocketAddr::new(source, connection.source.port());
+                    entry.replace(netlink, &Connection { source, ..connection })?;
                 }
-                .add(netlink)?;
+                Fate::Converted(_) | Fate::Ends => {
+                    if connection.is_open() && plan.pods.get(&pod).is_some_and(|it| it.is_local) {
+                        resetting.insert(pod);
+                        tickled.push(connection);
+                    }
+                    ended.push(entry);
+                    continue;
+                }
             }
+            tickled.extend(Some(connection).filter(|it| it.is_established() && now[&pod].way.is_some()));
         }
-        if let Err(error) = tickle::clients(&stalled) {
-            warn!(%error, "some connections go on only when their Pod speaks");
+        if !resetting.is_empty() {
+            let mut transaction = Transaction::begin();
+            transaction.refill(&ruleset::resetting(resetting));
+            transaction.commit(netlink)?;
         }
-        self.0 = now;
+        ended.iter().try_for_each(|entry| entry.remove(netlink))?;
+        if let Err(error) = tickle::clients(&tickled) {
+            warn!(%error, "some connections go on or end only when their Pod speaks");
+        }
+        (self.mappings, self.is_in_doubt) = (now, false);
         Ok(())
+    }
+}
+
+/// The same as the chain `exempt` decides.
+fn is_exempt(plan: &Plan, it: &Connection) -> bool {
+    let server = it.server.ip();
+    let is_plain = (it.source, it.server) == (it.client, it.asked);
+    plan.internal.contains(server)
+        || plan.network.theirs().any(|own| own.network.addr() == server)
+        || (is_plain && plan.near.contains(server) && plan.is_bridged(it.client.ip()))
+}
+
+#[test]
+fn a_connection_goes_on_only_if_its_server_sees_the_same_source() {
+    let [pod, ours, other, node] = [1, 2, 3, 4].map(|last| IpAddr::from([10, 0, 0, last]));
+    let (uid, egress, way) = (Some("u".to_owned()), "e".to_owned(), Some("n".to_owned()));
+    let tunnelled = Mapping { uid, is_local: true, egress, source: pod, way, known_as: Some(ours) };
+    let direct = Mapping { source: ours, ..tunnelled.clone() };
+    for (what, before, now, source, fate) in [
+        ("the IP moves between other Nodes", &tunnelled, tunnelled.clone(), pod, Fate::Stays),
+        ("the IP comes here", &tunnelled, direct.clone(), pod, Fate::Converted(ours)),
+        ("the IP goes away", &direct, tunnelled.clone(), ours, Fate::Converted(pod)),
+        ("it was masqueraded while the tables were gone", &direct, direct.clone(), node, Fate::Ends),
+        ("another IP", &tunnelled, Mapping { known_as: Some(other), ..tunnelled.clone() }, pod, Fate::Ends),
+        ("another Egress", &tunnelled, Mapping { egress: "f".to_owned(), ..tunnelled.clone() }, pod, Fate::Ends),
+        ("an older leader", &tunnelled, Mapping { egress: String::new(), ..tunnelled.clone() }, pod, Fate::Stays),
+        ("another Pod", &tunnelled, Mapping { uid: Some("v".to_owned()), ..tunnelled.clone() }, pod, Fate::Ends),
+    ] {
+        assert_eq!(now.fate(before, pod, source), fate, "{what}");
     }
 }

@@ -17,15 +17,28 @@ pub struct DesiredState {
     pub nodes: BTreeMap<String, Vec<IpAddr>>,
     pub networks: Vec<IpNet>,
     pub pools: Vec<IpNet>,
+    pub named_pools: Vec<Pool>,
     pub routes: BTreeMap<IpAddr, v1::PodRoute>,
+    /// Whether a selected Pod is about to start on this Node, or was a moment ago.
+    pub awaits_pods: bool,
+    pub has_assignments: bool,
     /// Whether a leader has sent all routes. The topology comes no later.
     pub has_routes: bool,
+}
+
+/// An ExternalIPPool.
+pub struct Pool {
+    pub name: String,
+    /// The first address of each range.
+    pub addresses: Vec<IpAddr>,
+    pub gateway: Option<IpNet>,
 }
 
 impl DesiredState {
     pub fn add(&mut self, order: v1::NodeOrder) {
         if let Some(assignments) = order.assignments {
             self.assignments = by_address(assignments.items, |it| &it.address).collect();
+            self.has_assignments = true;
         }
         for (address, hand_over) in by_address(order.hand_overs, |it| &it.address) {
             self.hand_overs
@@ -34,6 +47,12 @@ impl DesiredState {
         if let Some(topology) = order.topology {
             self.nodes = topology.nodes.into_iter().map(|node| (node.name, parsed(&node.addresses))).collect();
             (self.networks, self.pools) = (parsed(&topology.networks), parsed(&topology.pools));
+            let pool = |it: v1::topology::Pool| Pool {
+                addresses: parsed(&it.addresses),
+                gateway: it.gateway.parse().ok(),
+                name: it.name,
+            };
+            self.named_pools = topology.named_pools.into_iter().map(pool).collect();
         }
         if order.all_routes {
             (self.routes, self.has_routes) = (BTreeMap::new(), true);

@@ -6,6 +6,7 @@ use ipnet::IpNet;
 
 /// How a Node carries Egress traffic.
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct GatewayOptions {
     /// The interface of Egress addresses that lie in no interface's subnet.
     pub interface: Option<String>,
@@ -15,6 +16,10 @@ pub struct GatewayOptions {
     pub drops_unknown_pods: bool,
     /// Whether the agent renews its lease by itself while no leader answers.
     pub keeps_without_quorum: bool,
+    /// Whether the agent asks the witnesses to renew its lease while no leader answers, and may be one of them.
+    pub asks_witnesses: bool,
+    /// Whether Pods keep their source ports, instead of using those of their port block.
+    pub keeps_source_ports: bool,
     /// The lease that an agent leaves to its successor. With zero it gives its addresses up.
     pub restart_lease: Duration,
     /// The UDP port of the tunnel, the same on all Nodes.
@@ -25,23 +30,23 @@ pub struct GatewayOptions {
     pub mark_mask: u32,
     /// The first of the agent's routing tables.
     pub route_table: u32,
-    /// The priority of the agent's routing rules.
+    /// The priority of the agent's routing rules. Their exceptions have the priority before.
     pub rule_priority: u32,
     /// The priority at which packets are judged before routing. DNAT has -100, and must come first.
     pub hook_priority: i32,
 }
 
-/// A way that a packet takes. Each has a mark, and some have a routing table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A way that a packet takes. Each has a mark, and all but `DIRECT` have a routing table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteClass(pub u32);
 
 impl RouteClass {
     /// To another Node.
     pub const TUNNEL: RouteClass = RouteClass(0);
-    /// Out of the cluster, by the Node's own routes.
+    /// Out of the cluster, by the Node's own routes. Its mark is the neutral one, which no routing rule has.
     pub const DIRECT: RouteClass = RouteClass(1);
-    /// From a bridged Pod to its own LAN.
-    pub const BRIDGED: RouteClass = RouteClass(2);
+    /// The first for the gateway of a pool. An agent of an earlier release may have left its routes here.
+    const FIRST_SPARE: RouteClass = RouteClass(3);
 }
 
 impl GatewayOptions {
@@ -56,6 +61,6 @@ impl GatewayOptions {
 
     /// The ways that are left for the gateways of pools.
     pub(super) fn spare_classes(&self) -> impl Iterator<Item = RouteClass> {
-        (RouteClass::BRIDGED.0 + 1..self.mark_mask >> self.mark_mask.trailing_zeros()).map(RouteClass)
+        (RouteClass::FIRST_SPARE.0..self.mark_mask >> self.mark_mask.trailing_zeros()).map(RouteClass)
     }
 }

@@ -40,7 +40,9 @@ pub struct Plan<'a> {
     pub pods: BTreeMap<IpAddr, Pod<'a>>,
     /// The destinations to which traffic is left alone.
     pub internal: Networks,
-    /// The same, and the LANs that bridged Pods reach directly.
+    /// The LANs that bridged Pods reach directly.
+    pub lans: Vec<IpNet>,
+    /// Both of these.
     pub near: Networks,
     pub uplinks: Vec<String>,
 }
@@ -71,9 +73,15 @@ impl<'a> Plan<'a> {
         let uplinks = uplinks(network, shown.chain(exits.values().map(|exit| exit.link)));
         let is_bridge = |link| uplinks.contains(link) && network.links[link].kind == "bridge";
         let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && is_bridge(&it.link));
-        let near = lans.map(|route| route.destination).chain(internal.all()).collect();
+        let lans: Vec<_> = lans.map(|route| route.destination).collect();
+        let near = lans.iter().copied().chain(internal.all()).collect();
         let uplinks = uplinks.iter().map(|link| network.links[link].name.clone()).collect();
-        Plan { options, orders, network, exits, pods, internal, near, uplinks }
+        Plan { options, orders, network, exits, pods, internal, lans, near, uplinks }
+    }
+
+    /// Whether new connections from unknown sources wait for the leader's word.
+    pub fn holds_unknown_pods(&self) -> bool {
+        self.orders.awaits_pods && !self.options.drops_unknown_pods
     }
 
     /// The link of this index, if it is an uplink and a bridge.

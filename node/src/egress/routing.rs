@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use holdfast_api::v1;
 use ipnet::IpNet;
 use netlink_packet_route::link::LinkFlags;
+use netlink_packet_route::route::RouteHeader;
 
 use super::desired_state::DesiredState;
 use super::options::{GatewayOptions, RouteClass};
@@ -73,6 +74,22 @@ fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders
     Ok(Tunnel { vni, port, local, mac: tunnel::mac(node), mtu, peers: peers.collect() })
 }
 
+/// The link that an address of a pool belongs on.
+pub fn link_for(
+    network: &Network,
+    options: &GatewayOptions,
+    address: IpAddr,
+    gateway: Option<IpNet>,
+) -> Result<u32, String> {
+    match (network.theirs().find(|it| it.network.contains(&address)), &options.interface) {
+        (Some(near), _) => Ok(near.link),
+        (None, Some(name)) => network.link_named(name).ok_or(format!("there is no interface {name}")),
+        (None, None) => gateway.and_then(|it| network.route_to(it.addr())).map(|route| route.link).ok_or(format!(
+            "no interface has {address} in its subnet: give the pool a subnetInfo, or the agent --egress-interface"
+        )),
+    }
+}
+
 /// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless something shows otherwise.
 pub fn uplinks(network: &Network, shown: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
     let outward = network.links.iter().filter(|(_, link)| !matches!(&*link.kind, "bridge" | "veth" | "dummy"));
@@ -101,13 +118,7 @@ impl Tables<'_> {
             (Some(_), _) => return Err("somebody else has put it on an interface of this Node".to_owned()),
             (None, _) => {}
         }
-        let link = match (network.theirs().find(|it| it.network.contains(&address)), &self.options.interface) {
-            (Some(near), _) => near.link,
-            (None, Some(name)) => network.link_named(name).ok_or(format!("there is no interface {name}"))?,
-            (None, None) => gateway.and_then(|it| network.route_to(it.addr())).map(|route| route.link).ok_or(
-                "no interface has it in its subnet: give the pool a subnetInfo, or the agent --egress-interface",
-            )?,
-        };
+        let link = link_for(network, self.options, address, gateway)?;
         let Some(gateway) = gateway else { return Ok(Exit { link, way: RouteClass::DIRECT }) };
         let way = self.way(link, gateway).ok_or("the agent's --mark-mask has too few bits for another gateway")?;
         self.fill(way, link, gateway).map_err(|error| format!("its gateway {} fails: {error}", gateway.addr()))?;
@@ -141,15 +152,24 @@ impl Tables<'_> {
             }
         }
         let (family, options) = (Family::of(gateway.addr()), self.options);
-        let rule = MarkRule {
+        let rule = |priority, from_link, table| MarkRule {
             family,
-            priority: options.rule_priority,
+            priority,
+            from_link,
             mark: options.mark(way),
             mask: options.mark_mask,
-            table: options.table(way),
+            table,
         };
-        if !self.rules.contains(&rule) {
-            self.rules.push(rule);
+        // The Node's own packets may have this mark from another program. And with src_valid_mark, rp_filter looks up
+        // the way back as if the packet came in by its exit, with its mark. Pods may really come in by a bridge.
+        let exit = self.network.links.get(&link).filter(|it| it.kind != "bridge").map(|it| it.name.clone());
+        let exceptions = ["lo".to_owned()].into_iter().chain(exit);
+        let exceptions =
+            exceptions.map(|link| rule(options.rule_priority - 1, Some(link), RouteHeader::RT_TABLE_MAIN.into()));
+        for rule in exceptions.chain([rule(options.rule_priority, None, options.table(way))]) {
+            if !self.rules.contains(&rule) {
+                self.rules.push(rule);
+            }
         }
         Ok(())
     }

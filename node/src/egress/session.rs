@@ -1,118 +1,172 @@
-//! The agent's side of a session: arms leases, sends heartbeats, and makes the fence obey the leader.
+//! The agent's side of a session: sends heartbeats, and makes the fence obey the leader, or else the witnesses.
+//!
+//! Nothing here waits for a transaction of nftables.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use holdfast_api::v1;
+use holdfast_api::v1::peer_message::Kind;
+use holdfast_api::v1::{self, PeerMessage};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep_until;
 use tracing::{info, warn};
 
 use super::data_plane::Event;
 use super::desired_state::by_address;
 use super::failpoints::Failpoints;
-use super::fence::{Epochs, Fence, Lease};
+use super::fence::{Epochs, Fence, Lengths, Written};
+use super::options::GatewayOptions;
+use super::peers::Peers;
+use super::probes::Probes;
+use super::standing::{OrderId, Standing};
 use super::state::State;
 use super::streams::Leader;
+use super::witness::Witness;
 
+/// The longest time between two heartbeats. A lease lasts for at least six.
 const HEARTBEAT: Duration = Duration::from_millis(500);
+const PROBE: Duration = Duration::from_secs(1);
 /// How long an agent that is to stop waits for the leader's farewell.
 const FAREWELL: Duration = Duration::from_secs(4);
-/// With every so many orders the fence gets its addresses again, in case that somebody has changed them.
-const REPAIR: u64 = 10;
-/// After the kernel has refused so many orders in a row, the Node says that it cannot carry addresses.
+/// After the kernel has refused so many transactions in a row, the Node says that it cannot carry addresses.
 const REFUSED_MAX: u32 = 3;
 
 /// The one stream that the agent obeys. What it reports there, it reports after it has left all others.
 struct Stream {
     leader: Leader,
-    obeyed: u64,
+    /// The last order that has come, and when.
+    received: OrderId,
     heard: Instant,
-    /// The leases of the reports without an answer, each with the last lease if that was asked for.
-    armed: VecDeque<(Lease, Option<Lease>)>,
+    /// The last order that the fence obeys. It is 0 until a grant has revoked whatever longer lease was in force.
+    obeyed: u64,
+    has_reported: bool,
+    has_granted: bool,
+    /// A grant that waits for a removal from the fence, and whether it is the farewell.
+    grant: Option<(u32, bool)>,
+}
+
+/// What the session waits for.
+pub struct Inputs {
+    pub leaders: mpsc::Receiver<Leader>,
+    pub standings: mpsc::UnboundedReceiver<Standing>,
+    pub written: mpsc::UnboundedReceiver<io::Result<Written>>,
+    /// Names the lease that the agent is to leave behind.
+    pub stop: oneshot::Receiver<Duration>,
 }
 
 pub struct LeaderSession {
+    node: String,
+    options: GatewayOptions,
     fence: Fence,
+    witness: Witness,
+    peers: Peers,
+    probes: Probes,
     plane: Sender<Event>,
     state: Arc<State>,
     failpoints: Failpoints,
-    keeps_without_quorum: bool,
     stream: Option<Stream>,
-    /// How long the leases of the last leader lasted.
-    lease: Duration,
+    streams: u64,
     /// The data plane's part of the next report.
-    report: v1::NodeReport,
+    standing: Standing,
+    /// Orders for the data plane that wait for the fence.
+    orders: Vec<Event>,
     /// When the agent was told to stop, and the lease that it is to leave behind.
     stopping: Option<(Instant, Duration)>,
-    /// The end of the last lease whose lapse was counted.
-    lapsed: Option<Instant>,
-    /// How many orders in a row the kernel has refused.
-    refused: u32,
+    /// The key of that lease.
+    restart_lease: Option<u32>,
+    has_farewell: bool,
+    /// What the data plane was last told of the lease.
+    is_leased: bool,
+    /// How many transactions in a row the kernel has refused, and why.
+    refused: Option<(u32, String)>,
 }
 
 impl LeaderSession {
     pub fn new(
-        fence: Fence,
+        node: String,
+        options: GatewayOptions,
+        mut fence: Fence,
+        witness: Witness,
         plane: Sender<Event>,
         state: Arc<State>,
         failpoints: Failpoints,
-        keeps_without_quorum: bool,
-    ) -> LeaderSession {
-        let (lease, report) = Default::default();
-        LeaderSession {
+    ) -> io::Result<LeaderSession> {
+        // This lets it renew a predecessor's lease during an outage.
+        if let Some(usual) = witness.lease() {
+            fence.set_lengths(Lengths { usual, restart: options.restart_lease });
+        }
+        Ok(LeaderSession {
+            node,
+            options,
             fence,
+            witness,
+            peers: Peers::open()?,
+            probes: Probes::default(),
             plane,
             state,
             failpoints,
-            keeps_without_quorum,
             stream: None,
-            lease,
-            report,
+            streams: 0,
+            standing: Standing::default(),
+            orders: Vec::new(),
             stopping: None,
-            lapsed: None,
-            refused: 0,
-        }
+            restart_lease: None,
+            has_farewell: false,
+            is_leased: true,
+            refused: None,
+        })
     }
 
-    /// Ends after `stop` has named the last lease, or when the data plane has failed.
-    pub async fn run(
-        mut self,
-        mut leaders: mpsc::Receiver<Leader>,
-        mut reports: mpsc::UnboundedReceiver<v1::NodeReport>,
-        mut stop: oneshot::Receiver<Duration>,
-    ) -> io::Result<()> {
-        let mut heartbeats = interval(HEARTBEAT);
-        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    /// Ends after `stop` has named the last lease, or when another thread has failed.
+    pub async fn run(mut self, mut inputs: Inputs) -> io::Result<()> {
+        let (mut heartbeat, mut probe) = (Instant::now(), Instant::now());
         while self.stopping.is_none_or(|(since, _)| since.elapsed() < FAREWELL) {
             let order = async {
                 if let Some(stream) = &mut self.stream { stream.leader.order().await } else { pending().await }
             };
-            let result = tokio::select! {
+            let reports_now = tokio::select! {
                 biased;
-                report = reports.recv() => {
-                    self.report = report.ok_or_else(|| io::Error::other("the data plane has ended"))?;
-                    self.beat()
+                written = inputs.written.recv() => {
+                    Ok(self.note_written(written.ok_or_else(|| io::Error::other("the fence's writer has ended"))?))
                 }
-                Some(leader) = leaders.recv() => {
-                    self.lease = leader.lease;
-                    self.stream = Some(Stream { leader, obeyed: 0, heard: Instant::now(), armed: VecDeque::new() });
-                    self.beat()
+                standing = inputs.standings.recv() => {
+                    let mut standing = standing.ok_or_else(|| io::Error::other("the data plane has ended"))?;
+                    standing.report.hand_overs.append(&mut self.standing.report.hand_overs);
+                    self.standing = standing;
+                    Ok(true)
                 }
-                last_lease = &mut stop, if self.stopping.is_none() => {
+                Some(leader) = inputs.leaders.recv() => {
+                    self.follow(leader);
+                    Ok(true)
+                }
+                last_lease = &mut inputs.stop, if self.stopping.is_none() => {
                     self.stopping = Some((Instant::now(), last_lease.unwrap_or_default()));
-                    self.beat()
+                    Ok(true)
                 }
-                _ = heartbeats.tick() => self.look_at_lease().and_then(|()| self.beat()),
-                order = order => match order.and_then(|order| self.obey(order)) {
-                    Ok(true) => return Ok(()),
-                    result => result.map(drop),
-                },
+                () = sleep_until(heartbeat.into()) => {
+                    heartbeat = Instant::now() + self.lease().map_or(HEARTBEAT, |lease| HEARTBEAT.min(lease / 6));
+                    self.tick().map(|()| true)
+                }
+                order = order => order.map(|order| self.take(order)),
+                () = sleep_until(probe.into()) => {
+                    probe = Instant::now() + PROBE;
+                    self.probe();
+                    Ok(false)
+                }
+                message = self.peers.receive() => {
+                    self.hear(&message);
+                    Ok(false)
+                }
             };
+            self.obey();
+            if self.has_farewell && self.fence.is_written() {
+                return Ok(());
+            }
+            let result = reports_now.and_then(|now| if now { self.beat() } else { Ok(()) });
             let mut readings = self.state.readings();
             readings.lease_end = self.fence.lease_end();
             if let Err(why) = result {
@@ -126,90 +180,227 @@ impl LeaderSession {
         Ok(())
     }
 
-    fn look_at_lease(&mut self) -> Result<(), String> {
-        let (end, now) = (self.fence.lease_end(), Instant::now());
-        if end.is_some_and(|end| end <= now) {
-            if std::mem::replace(&mut self.lapsed, end) != end && !self.fence.carried().is_empty() {
-                warn!("the lease has lapsed, and the kernel drops what leaves from Egress addresses");
-                self.state.lapses.inc();
+    fn lease(&self) -> Option<Duration> {
+        self.fence.lengths().map(|it| it.usual)
+    }
+
+    fn follow(&mut self, leader: Leader) {
+        let restart = self.options.restart_lease.min(leader.restart_lease.unwrap_or(Duration::MAX));
+        self.fence.set_lengths(Lengths { usual: leader.lease, restart });
+        self.streams += 1;
+        self.stream = Some(Stream {
+            leader,
+            received: OrderId { stream: self.streams, number: 0 },
+            heard: Instant::now(),
+            obeyed: 0,
+            has_reported: false,
+            has_granted: false,
+            grant: None,
+        });
+    }
+
+    /// Returns whether the leader should hear of it at once.
+    fn note_written(&mut self, written: io::Result<Written>) -> bool {
+        let before = self.fence.carried().len();
+        match written.and_then(|it| self.fence.note_written(it)) {
+            Ok(has_new_rules) => {
+                self.refused = None;
+                self.restart_lease.take_if(|_| has_new_rules);
+                let has_removed = self.fence.carried().len() < before;
+                if has_removed {
+                    self.failpoints.reach("fenced");
+                } else if !self.orders.is_empty() && self.fence.is_written() {
+                    self.failpoints.reach("assigned");
+                }
+                has_new_rules || has_removed
             }
-        } else if self.keeps_without_quorum && end.is_some_and(|end| end < now + self.lease * 2 / 3) {
-            self.fence.prolong(self.lease).map_err(|error| error.to_string())?;
-            // A late answer would shorten the lease again.
-            self.stream.iter_mut().for_each(|stream| stream.armed.clear());
+            Err(error) => {
+                let count = self.refused.take().map_or(0, |(count, _)| count).saturating_add(1);
+                if count <= REFUSED_MAX {
+                    warn!(%error, "the fence is not as it should be");
+                }
+                self.refused = Some((count, error.to_string()));
+                false
+            }
+        }
+    }
+
+    fn tick(&mut self) -> Result<(), String> {
+        let now = Instant::now();
+        self.peers.attach();
+        if self.refused.is_some() {
+            self.fence.checker()();
+        }
+        let Some(lease) = self.lease() else { return Ok(()) };
+        if !self.witness.has_leader(now) && self.fence.lease_end().is_some_and(|end| now < end && end < now + lease) {
+            self.renew_without_leader(lease);
         }
         // A new connection is sooner than TCP's next attempt on the old one. The first order may wait for the ledger.
-        let patience = |stream: &Stream| if stream.obeyed == 0 { self.lease } else { self.lease / 2 };
+        let patience = |stream: &Stream| if stream.received.number == 0 { lease.max(FAREWELL) } else { lease / 2 };
         if self.stream.as_ref().is_some_and(|stream| now > stream.heard + patience(stream)) {
             return Err("the leader does not answer".to_owned());
         }
         Ok(())
     }
 
-    fn beat(&mut self) -> Result<(), String> {
-        let hand_overs = std::mem::take(&mut self.report.hand_overs);
-        let Some(stream) = &mut self.stream else { return Ok(()) };
-        let mut report = v1::NodeReport { hand_overs, obeyed: stream.obeyed, ..self.report.clone() };
-        let known: BTreeSet<_> = by_address(&report.carried, |it| &it.address).map(|(address, _)| address).collect();
-        for (address, &epoch) in self.fence.carried().iter().filter(|(address, _)| !known.contains(*address)) {
-            report.carried.push(v1::CarriedAddress { address: address.to_string(), epoch, ..Default::default() });
+    fn renew_without_leader(&mut self, lease: Duration) {
+        let asks = self.options.asks_witnesses && !self.fence.carried().is_empty();
+        if !(asks || self.options.keeps_without_quorum) {
+            return;
         }
-        let last = self.stopping.map(|(_, last)| last);
-        report.last_lease_ms = last.map(|last| u64::try_from(last.as_millis()).unwrap_or(u64::MAX));
-        self.failpoints.reach("arming");
-        let armed =
-            self.fence.arm(self.lease).and_then(|it| Ok((it, last.map(|last| self.fence.arm(last)).transpose()?)));
-        self.failpoints.reach("armed");
-        match armed {
-            Ok(leases) => {
-                report.lease = leases.0.key;
-                stream.armed.push_back(leases);
+        let Ok(Some(key)) = self.fence.arm(false) else { return };
+        if self.options.keeps_without_quorum {
+            return self.extend(key);
+        }
+        for (witness, request) in self.witness.ask(key, lease) {
+            self.send(&witness, &request);
+        }
+    }
+
+    fn extend(&mut self, key: u32) {
+        self.state.extensions.inc_by(matches!(self.fence.extend(key), Ok(true)).into());
+    }
+
+    fn probe(&mut self) {
+        self.probes.note_round(&self.standing.peers);
+        let probe = PeerMessage { kind: Kind::Probe.into(), node: self.node.clone(), ..PeerMessage::default() };
+        self.standing.peers.iter().for_each(|peer| self.peers.send(peer, &probe));
+    }
+
+    fn send(&mut self, node: &str, message: &PeerMessage) {
+        if node == self.node { self.hear(message) } else { self.peers.send(node, message) }
+    }
+
+    fn hear(&mut self, message: &PeerMessage) {
+        match message.kind() {
+            Kind::Probe => {
+                let echo = PeerMessage { kind: Kind::Echo.into(), node: self.node.clone(), ..PeerMessage::default() };
+                self.peers.send(&message.node, &echo);
             }
-            Err(error) => report.trouble = error.to_string(),
+            Kind::Echo => self.probes.note_echo(&message.node),
+            Kind::Ask => {
+                if let Some(vouch) = self.witness.vouch(message, Instant::now()) {
+                    self.send(&message.node, &vouch);
+                }
+            }
+            Kind::Vouch => self.witness.count(message).into_iter().for_each(|key| self.extend(key)),
+            Kind::Unspecified => {}
         }
-        if self.refused >= REFUSED_MAX {
-            "the kernel refuses to renew the lease: the agent's log says why".clone_into(&mut report.trouble);
+    }
+
+    /// Arms a lease, and then sends the heartbeat that names it.
+    fn beat(&mut self) -> Result<(), String> {
+        let Some(mut report) = self.report() else {
+            self.standing.report.hand_overs.clear();
+            return Ok(());
+        };
+        self.failpoints.reach("arming");
+        let armed = self.arm();
+        self.failpoints.reach("armed");
+        if let Some((_, why)) = self.refused.as_ref().filter(|(count, _)| *count >= REFUSED_MAX) {
+            why.clone_into(&mut report.trouble);
+        }
+        match armed {
+            Ok(key) => report.lease = key.unwrap_or(0),
+            Err(error) => {
+                report.trouble = error.to_string();
+                self.fence.checker()();
+            }
         }
         self.state.readings().trouble = Some(report.trouble.clone()).filter(|why| !why.is_empty());
-        stream.leader.send(report)?;
+        self.stream.iter().try_for_each(|stream| stream.leader.send(std::mem::take(&mut report)))?;
         self.failpoints.reach("sent");
         Ok(())
     }
 
-    /// Returns whether the agent may stop.
-    fn obey(&mut self, order: v1::NodeOrder) -> Result<bool, String> {
-        let Some(stream) = &mut self.stream else { return Ok(false) };
-        let answered = stream.armed.iter().position(|(lease, _)| lease.key == order.lease);
-        let leases = answered.and_then(|at| stream.armed.drain(..=at).next_back());
-        let lease = leases.map(|(usual, last)| last.filter(|_| order.farewell).unwrap_or(usual));
-        let before = self.fence.carried().clone();
-        let addresses: Option<Epochs> = match &order.assignments {
-            Some(all) => {
-                Some(by_address(&all.items, |it| &it.address).map(|(address, it)| (address, it.epoch)).collect())
-            }
-            None => order.number.is_multiple_of(REPAIR).then(|| before.clone()),
+    fn arm(&mut self) -> io::Result<Option<u32>> {
+        if self.stopping.is_some() && self.restart_lease.is_none() {
+            self.restart_lease = self.fence.arm(true)?;
+        }
+        self.fence.arm(false)
+    }
+
+    fn report(&mut self) -> Option<v1::NodeReport> {
+        let (stream, standing) = (self.stream.as_mut()?, &mut self.standing);
+        let hand_overs = std::mem::take(&mut standing.report.hand_overs);
+        let mut report = v1::NodeReport { hand_overs, obeyed: stream.obeyed, ..standing.report.clone() };
+        let known: BTreeSet<_> = by_address(&report.carried, |it| &it.address).map(|(address, _)| address).collect();
+        for (address, &epoch) in self.fence.carried().iter().filter(|(address, _)| !known.contains(*address)) {
+            report.carried.push(v1::CarriedAddress { address: address.to_string(), epoch, ..Default::default() });
+        }
+        let last = self.stopping.zip(self.fence.lengths()).map(|((_, last), lengths)| last.min(lengths.restart));
+        report.last_lease_ms = last.map(|last| u64::try_from(last.as_millis()).unwrap_or(u64::MAX));
+        report.applied = if standing.applied.stream == stream.received.stream { standing.applied.number } else { 0 };
+        if let Some(health) = &mut report.health {
+            (health.reached, health.unreached) = (self.probes.reached(), self.probes.unreached());
+        }
+        let mut witness = v1::WitnessReport {
+            is_candidate: self.options.asks_witnesses,
+            vouches: self.witness.vouches(),
+            generation: self.witness.generation(),
+            sets: Vec::new(),
         };
+        if !std::mem::replace(&mut stream.has_reported, true) {
+            (witness.sets, report.routes) = (self.witness.sets().to_vec(), self.state.readings().routes.clone());
+        }
+        Some(v1::NodeReport { witness: Some(witness), ..report })
+    }
+
+    /// Takes an order in. Returns whether the leader waits for a report.
+    fn take(&mut self, mut order: v1::NodeOrder) -> bool {
+        let Some(stream) = &mut self.stream else { return false };
         self.failpoints.reach("answered");
-        let obeyed = self.fence.obey(lease, addresses);
-        self.refused = if obeyed.is_ok() { 0 } else { self.refused.saturating_add(1) };
-        obeyed.map_err(|error| error.to_string())?;
-        if stream.obeyed == 0 {
-            info!("a leader has accepted the session");
-            self.state.readings().refusal = None;
+        (stream.received.number, stream.heard) = (std::mem::take(&mut order.number), Instant::now());
+        let (lease, is_farewell) = (std::mem::take(&mut order.lease), std::mem::take(&mut order.farewell));
+        if lease != 0 {
+            stream.grant = Some((lease, is_farewell));
+            self.witness.note_grant(stream.leader.lease, stream.heard);
         }
-        (stream.obeyed, stream.heard) = (order.number, Instant::now());
-        self.state.renewals.inc_by(lease.is_some().into());
-        let lacks = |these: &Epochs, those: &Epochs| those.keys().any(|address| !these.contains_key(address));
-        let after = self.fence.carried();
-        let steps =
-            [("renewed", lease.is_some()), ("fenced", lacks(after, &before)), ("assigned", lacks(&before, after))];
-        steps.iter().filter(|(_, is_reached)| *is_reached).for_each(|(step, _)| self.failpoints.reach(step));
-        let may_stop = order.farewell && lease.is_some();
-        let rest = v1::NodeOrder { number: 0, lease: 0, farewell: false, ..order };
-        if rest != v1::NodeOrder::default() {
-            // `run` notices a data plane that has ended.
-            drop(self.plane.send(Event::Order(rest)));
+        if let Some(all) = &order.assignments {
+            let carried: Epochs = by_address(&all.items, |it| &it.address).map(|(at, it)| (at, it.epoch)).collect();
+            self.fence.set_carried(carried);
         }
-        Ok(may_stop)
+        if let Some(Err(error)) = order.witnesses.take().map(|config| self.witness.configure(config)) {
+            warn!(%error, "the new witnesses cannot be saved, so the previous ones stay in effect");
+        }
+        let reports_now = std::mem::take(&mut order.report_now);
+        if order != v1::NodeOrder::default() {
+            self.orders.push(Event::Order(stream.received, Box::new(order)));
+        }
+        reports_now
+    }
+
+    /// Does as much of the orders as the fence is ready for.
+    fn obey(&mut self) {
+        if let Some(stream) = &mut self.stream {
+            if let Some((usual, is_farewell)) = stream.grant.take_if(|_| self.fence.may_grant()) {
+                // The ledger has the restart lease only if the Node keeps its addresses.
+                let last = self.restart_lease.filter(|_| is_farewell && !self.fence.carried().is_empty());
+                if matches!(self.fence.grant(last.unwrap_or(usual)), Ok(true)) {
+                    if !std::mem::replace(&mut stream.has_granted, true) {
+                        info!("a leader has accepted the session");
+                        self.state.readings().refusal = None;
+                    }
+                    self.has_farewell = is_farewell;
+                    self.state.renewals.inc();
+                    self.failpoints.reach("renewed");
+                }
+            }
+            if stream.has_granted && self.fence.is_written() {
+                stream.obeyed = stream.received.number;
+            }
+        }
+        // `run` notices a data plane that has ended.
+        if self.fence.is_written() {
+            self.orders.drain(..).for_each(|order| drop(self.plane.send(order)));
+        }
+        let is_leased = self.fence.is_inherited() || self.fence.lease_end().is_some_and(|end| Instant::now() < end);
+        if std::mem::replace(&mut self.is_leased, is_leased) != is_leased {
+            if !is_leased && !self.fence.carried().is_empty() {
+                warn!("the lease has lapsed, and the kernel drops what leaves from Egress addresses");
+                self.state.lapses.inc();
+            }
+            drop(self.plane.send(Event::Leased(is_leased)));
+        }
     }
 }

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use holdfast_api::v1;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use tokio::sync::watch;
+use tracing::warn;
 
 use crate::netlink::nft::Count;
 
@@ -18,7 +20,9 @@ pub struct State {
     /// The UID of the Pod that has each address, once this process has written the tables.
     pub(super) pods: watch::Sender<Option<HashMap<IpAddr, String>>>,
     pub(super) renewals: Counter,
+    pub(super) extensions: Counter,
     pub(super) lapses: Counter,
+    repairs: Family<[(&'static str, &'static str); 1], Counter>,
     steps: Family<[(&'static str, &'static str); 1], Histogram>,
     readings: Mutex<Readings>,
 }
@@ -35,12 +39,20 @@ pub(super) struct Readings {
     /// The Egress of each carried address, and what has left from it.
     pub sent: BTreeMap<IpAddr, (String, Count)>,
     pub dropped: BTreeMap<&'static str, u64>,
+    /// Packets that left while their Pod was unknown.
+    pub unknown: u64,
     pub snat_failures: u64,
+    /// The routes of selected Pods, for a new leader.
+    pub routes: Vec<v1::PodRoute>,
 }
 
 impl Default for State {
     fn default() -> State {
+        let repairs = Family::default();
+        drop(["addresses", "fence", "routes", "tables"].map(|what| repairs.get_or_create_owned(&[("what", what)])));
         State {
+            repairs,
+            extensions: Counter::default(),
             pods: watch::Sender::new(None),
             renewals: Counter::default(),
             lapses: Counter::default(),
@@ -59,6 +71,11 @@ impl State {
         let (began, result) = (Instant::now(), work());
         self.steps.get_or_create(&[("step", step)]).observe(began.elapsed().as_secs_f64());
         result
+    }
+
+    pub(super) fn repaired(&self, what: &'static str) {
+        warn!(what, "repaired what another program had changed");
+        self.repairs.get_or_create(&[("what", what)]).inc();
     }
 
     /// Why the gateway is not ready.
@@ -85,6 +102,10 @@ impl State {
         let left = readings.lease_end.map_or(0.0, |end| end.saturating_duration_since(Instant::now()).as_secs_f64());
         registry.register_with_unit("lease_left", "What is left of the lease", Unit::Seconds, ConstGauge::new(left));
         registry.register("lease_renewals", "Leases that a leader has granted", self.renewals.clone());
+        registry.register("lease_extensions", "Leases that were renewed without a leader", self.extensions.clone());
+        registry.register("egress_repairs", "Repairs of what another program had changed", self.repairs.clone());
+        let help = "Packets that left the cluster while their Pod was unknown";
+        registry.register("egress_unknown_pod_packets", help, ConstCounter::new(readings.unknown));
         registry.register("lease_lapses", "Leases that ran out while addresses were carried", self.lapses.clone());
         let help = "How long each step of updating the kernel took";
         registry.register_with_unit("egress_step_duration", help, Unit::Seconds, self.steps.clone());

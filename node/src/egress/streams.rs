@@ -22,6 +22,8 @@ const UNSENT_MAX: usize = 64;
 /// The stream of a replica that has said that it leads. Dropping it opens a new one, on a new connection.
 pub struct Leader {
     pub lease: Duration,
+    /// The longest restart lease that it grants, if it says so.
+    pub restart_lease: Option<Duration>,
     requests: mpsc::Sender<SessionRequest>,
     responses: Streaming<SessionResponse>,
     _in_use: oneshot::Sender<()>,
@@ -63,5 +65,7 @@ async fn open(replicas: &Replicas, agent: &AgentId, in_use: oneshot::Sender<()>)
     let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response) else {
         return Err(Status::unavailable("the replica has ended the stream"));
     };
-    Ok(Leader { lease: Duration::from_millis(welcome.lease_ms), requests, responses, _in_use: in_use })
+    let (lease, restart_lease) =
+        (Duration::from_millis(welcome.lease_ms), welcome.restart_lease_ms.map(Duration::from_millis));
+    Ok(Leader { lease, restart_lease, requests, responses, _in_use: in_use })
 }

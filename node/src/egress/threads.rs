@@ -12,11 +12,12 @@ use super::data_plane::{DataPlane, Event};
 use super::failpoints::Failpoints;
 use super::fence::Fence;
 use super::options::GatewayOptions;
-use super::session::LeaderSession;
+use super::session::{Inputs, LeaderSession};
 use super::state::State;
 use super::streams::keep_open;
+use super::witness::Witness;
 use crate::controller::Replicas;
-use crate::netlink::neighbours;
+use crate::netlink::{monitor, neighbours};
 
 /// Runs the gateway until `stop` names the lease that it is to leave behind, and the leader has answered that.
 pub async fn run(
@@ -27,22 +28,29 @@ pub async fn run(
     state: Arc<State>,
     stop: impl Future<Output = Duration>,
 ) -> io::Result<()> {
-    let (fence, failpoints, keeps) = (Fence::open()?, Failpoints(run_dir), options.keeps_without_quorum);
-    let ((to_plane, events), (to_session, reports)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let heard = to_plane.clone();
+    let (fence, written) = Fence::open(state.clone())?;
+    let witness = Witness::open(agent.node.clone(), run_dir.join("witnesses"), fence.is_inherited())?;
+    let ((to_plane, events), (to_session, standings)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let (heard, changed, check_fence) = (to_plane.clone(), to_plane.clone(), fence.checker());
     neighbours::listen(&move |address, mac| heard.send(Event::Heard(address, mac)).is_ok())?;
+    monitor::listen(&move || {
+        check_fence();
+        changed.send(Event::KernelChanged).is_ok()
+    })?;
+    let (node, failpoints) = (agent.node.clone(), Failpoints(run_dir));
     let plane =
-        DataPlane::open(agent.node.clone(), options, state.clone(), failpoints.clone(), fence.carried(), to_session)?;
+        DataPlane::open(node.clone(), options.clone(), state.clone(), failpoints.clone(), fence.carried(), to_session)?;
     let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events))?;
-    let session = LeaderSession::new(fence, to_plane.clone(), state.clone(), failpoints, keeps);
     let ((tell_stop, told_stop), (tell_end, mut ended)) = (oneshot::channel(), oneshot::channel());
+    let orders = to_plane.clone();
     let session = async move {
         let (welcomed, leaders) = mpsc::channel(1);
         for endpoint in &replicas.endpoints {
             let replica = Replicas { endpoints: vec![endpoint.clone()], ..replicas.clone() };
             tokio::spawn(keep_open(replica, agent.clone(), welcomed.clone(), state.clone()));
         }
-        session.run(leaders, reports, told_stop).await
+        let session = LeaderSession::new(node, options, fence, witness, orders, state, failpoints)?;
+        session.run(Inputs { leaders, standings, written, stop: told_stop }).await
     };
     thread::Builder::new().name("session".to_owned()).spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -10,7 +10,7 @@ use netlink_packet_netfilter::conntrack::{
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::ip::{Family, from_octets, octets};
-use super::socket::{Attributes, Netlink, attribute, nested, or_missing};
+use super::socket::{Attributes, Netlink, Requests, attribute, nested, or_missing};
 
 pub const TCP: u8 = 6;
 pub const UDP: u8 = 17;
@@ -31,6 +31,7 @@ const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 const CTA_PROTOINFO_TCP_FLAGS: [u16; 2] = [4, 5];
 const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
+const TCP_CONNTRACK_CLOSE_WAIT: u8 = 5;
 const IP_CT_TCP_FLAG_BE_LIBERAL: u8 = 8;
 const IPCTNL_MSG_CT_GET_STATS_CPU: u8 = 4;
 const CTA_STATS_INSERT_FAILED: u16 = 9;
@@ -72,9 +73,26 @@ impl Entry {
     }
 
     pub fn remove(&self, netlink: &Netlink) -> io::Result<()> {
+        or_missing(netlink.request("removing a connection", 0, self.removal()))
+    }
+
+    /// Tracks the same connection with another NAT.
+    pub fn replace(&self, netlink: &Netlink, connection: &Connection) -> io::Result<()> {
+        let mut requests = Requests::default();
+        requests.push("removing a connection", 0, self.removal());
+        requests.push("adding a connection", NLM_F_CREATE | NLM_F_EXCL, connection.addition());
+        // A packet that comes between the two makes an entry with another port.
+        match or_missing(netlink.change(&requests)) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                or_existing(or_missing(netlink.change(&requests)))
+            }
+            replaced => replaced,
+        }
+    }
+
+    fn removal(&self) -> NetfilterMessage {
         let tuple = ConntrackAttribute::Other(attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, self.tuple.clone()));
-        let message = message(Some(&self.connection), ConntrackMessage::Delete(vec![tuple]));
-        or_missing(netlink.request("removing a connection", 0, message))
+        message(Some(&self.connection), ConntrackMessage::Delete(vec![tuple]))
     }
 }
 
@@ -84,6 +102,11 @@ impl Connection {
         (self.protocol, self.tcp_state) == (TCP, TCP_CONNTRACK_ESTABLISHED)
     }
 
+    /// Whether it is of TCP, and an end may still wait for data.
+    pub fn is_open(&self) -> bool {
+        self.protocol == TCP && (TCP_CONNTRACK_ESTABLISHED..=TCP_CONNTRACK_CLOSE_WAIT).contains(&self.tcp_state)
+    }
+
     /// Whether [`add`](Connection::add) takes it.
     pub fn can_be_added(&self) -> bool {
         matches!(self.protocol, TCP | UDP)
@@ -91,6 +114,10 @@ impl Connection {
 
     /// Makes the kernel track it, unless a packet has made it do so already.
     pub fn add(&self, netlink: &Netlink) -> io::Result<()> {
+        or_existing(netlink.request("adding a connection", NLM_F_CREATE | NLM_F_EXCL, self.addition()))
+    }
+
+    fn addition(&self) -> NetfilterMessage {
         let mut attributes = vec![
             ConntrackAttribute::CtaTupleOrig(self.tuple(self.client, self.asked)),
             ConntrackAttribute::CtaTupleReply(self.tuple(self.asked, self.client)),
@@ -105,11 +132,7 @@ impl Connection {
             let tcp = liberal.into_iter().map(ProtoInfoTCP::Other).chain([ProtoInfoTCP::State(self.tcp_state)]);
             attributes.push(ConntrackAttribute::CtaProtoInfo(vec![ProtoInfo::TCP(tcp.collect())]));
         }
-        let message = message(Some(self), ConntrackMessage::New(attributes));
-        match netlink.request("adding a connection", NLM_F_CREATE | NLM_F_EXCL, message) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            added => added,
-        }
+        message(Some(self), ConntrackMessage::New(attributes))
     }
 
     fn tuple(&self, from: SocketAddr, to: SocketAddr) -> Vec<Tuple> {
@@ -127,6 +150,10 @@ pub fn insert_failures(netlink: &Netlink) -> io::Result<u64> {
     let of_cpu = |payload: &[u8]| Attributes::of_netfilter(payload).array(CTA_STATS_INSERT_FAILED);
     let counts = netlink.dump("reading the statistics of conntrack", message(None, request), of_cpu)?;
     Ok(counts.into_iter().map(|count| u64::from(u32::from_be_bytes(count))).sum())
+}
+
+fn or_existing(added: io::Result<()>) -> io::Result<()> {
+    added.or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
 }
 
 fn message(about: Option<&Connection>, message: ConntrackMessage) -> NetfilterMessage {

@@ -11,9 +11,13 @@
 //! | `routing` | the agent's own addresses, routes and rules |
 //! | `tunnel` | the VXLAN link |
 //! | `neighbours` | who on the LAN says that it has an address |
+//! | `frames` | frames of the agent's own protocol |
+//! | `monitor` | notifications of changes |
 
 pub mod conntrack;
+pub mod frames;
 pub mod ip;
+pub mod monitor;
 pub mod neighbours;
 pub mod network;
 pub mod nft;

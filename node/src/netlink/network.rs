@@ -82,6 +82,13 @@ impl Network {
         self.links.iter().find(|(_, link)| link.name == name).map(|(index, _)| *index)
     }
 
+    /// Whether a link can send. A bridge keeps its carrier for its Pods' sake, so its other ports count.
+    pub fn has_carrier(&self, index: u32) -> bool {
+        let is_up = |link: &Link| link.flags.contains(LinkFlags::LowerUp);
+        let ports = self.links.values().filter(|it| it.master == Some(index) && !matches!(&*it.kind, "veth" | "tun"));
+        self.links.get(&index).is_some_and(is_up) && (ports.clone().next().is_none() || ports.clone().any(is_up))
+    }
+
     /// The global addresses that the agent has put on links.
     pub fn ours(&self) -> impl Iterator<Item = &Address> {
         self.addresses.iter().filter(|it| it.is_global && it.is_ours)

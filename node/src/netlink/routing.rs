@@ -17,6 +17,7 @@ use super::ip::Family;
 use super::network::{PROTOCOL, Route};
 use super::socket::{Attributes, Netlink};
 
+const FRA_IIFNAME: u16 = 3;
 const FRA_PRIORITY: u16 = 6;
 const FRA_FWMARK: u16 = 10;
 const FRA_TABLE: u16 = 15;
@@ -72,11 +73,12 @@ fn route_message(route: &Route) -> RouteMessage {
     message
 }
 
-/// `fwmark MARK/MASK lookup TABLE`.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// `iif LINK fwmark MARK/MASK lookup TABLE`.
+#[derive(Clone, PartialEq, Eq)]
 pub struct MarkRule {
     pub family: Family,
     pub priority: u32,
+    pub from_link: Option<String>,
     pub mark: u32,
     pub mask: u32,
     pub table: u32,
@@ -99,7 +101,8 @@ impl MarkRule {
         Some(MarkRule {
             family: Family::from_netlink(header.family)
                 .filter(|_| attributes.array(FRA_PROTOCOL) == Some([PROTOCOL]))?,
-            priority: number(FRA_PRIORITY)?,
+            priority: number(FRA_PRIORITY).unwrap_or(0),
+            from_link: attributes.text(FRA_IIFNAME),
             mark: number(FRA_FWMARK)?,
             mask: number(FRA_FWMASK)?,
             table: number(FRA_TABLE)?,
@@ -116,6 +119,7 @@ impl MarkRule {
             RuleAttribute::Table(self.table),
             RuleAttribute::Protocol(PROTOCOL.into()),
         ];
+        message.attributes.extend(self.from_link.clone().map(RuleAttribute::Iifname));
         message
     }
 }

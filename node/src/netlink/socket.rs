@@ -1,5 +1,6 @@
 //! A netlink socket. The kernel does a request before `send` returns, so nothing here waits for it.
 
+use std::cell::Cell;
 use std::io::{self, ErrorKind};
 
 use netlink_packet_core::{
@@ -44,7 +45,10 @@ impl Requests {
     }
 }
 
-pub struct Netlink(Socket);
+pub struct Netlink {
+    socket: Socket,
+    changes: Cell<u64>,
+}
 
 impl Netlink {
     pub fn route() -> io::Result<Netlink> {
@@ -61,13 +65,23 @@ impl Netlink {
         socket.set_cap_ack(true)?;
         set_socket_send_buffer_size_force(&socket, SEND_BUFFER)
             .map_err(|error| io::Error::other(format!("netlink: {error}: the agent needs the capability NET_ADMIN")))?;
-        Ok(Netlink(socket))
+        Ok(Netlink { socket, changes: Cell::new(0) })
     }
 
     pub fn request(&self, purpose: impl Into<String>, flags: u16, message: impl NetlinkSerializable) -> io::Result<()> {
         let mut requests = Requests::default();
         requests.push(purpose, flags, message);
-        self.send(&requests, |_| {})
+        self.change(&requests)
+    }
+
+    /// Sends requests that change something.
+    pub fn change(&self, requests: &Requests) -> io::Result<()> {
+        self.send(requests, |_| {}).inspect(|()| self.changes.update(|count| count + 1))
+    }
+
+    /// How often this socket has changed something.
+    pub fn changes(&self) -> u64 {
+        self.changes.get()
     }
 
     /// Lists objects. `read` gets each without its netlink header, and may pass it over.
@@ -85,11 +99,11 @@ impl Netlink {
 
     /// Returns the first error. All answers are read even then, so that none is taken for that of a later request.
     pub fn send(&self, requests: &Requests, mut answer: impl FnMut(&[u8])) -> io::Result<()> {
-        self.0.send(&requests.bytes, 0).map_err(|error| requests.failed(0, &error))?;
+        self.socket.send(&requests.bytes, 0).map_err(|error| requests.failed(0, &error))?;
         let (mut result, mut datagram) = (Ok(()), Vec::with_capacity(DATAGRAM));
         loop {
             datagram.clear();
-            match self.0.recv(&mut datagram, 0) {
+            match self.socket.recv(&mut datagram, 0) {
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return result,
                 // The socket tells such an error once.

@@ -1,22 +1,23 @@
 //! `holdfast.v1.Gateway`: checks who calls, and passes the streams of agents to the term that this replica leads.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::v1::{self, gateway_server, session_request};
-use holdfast_egress::{Event, Gateway, Responses, Term, record};
+use holdfast_egress::{Event, Gateway, Hello, Responses, Term, record};
 use holdfast_raft::Node;
-use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::session::{Liveness, PutSessions};
-use holdfast_statemachine::{Ledger, Mode};
+use holdfast_statemachine::{Action, Ledger, Mode};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::agents::{check_node_uid, identify};
-use super::status::{refused, unavailable};
+use super::status::{invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
+use crate::wire::Invalid;
 
 /// How long an agent may take to say who it is.
 const HELLO: Duration = Duration::from_secs(5);
@@ -25,6 +26,7 @@ const EVENTS_MAX: usize = 1_024;
 const ORDERS_MAX: usize = 1_024;
 /// The most characters of a reason that an agent gives. It may become a part of a status.
 const REASON_MAX: usize = 512;
+const WARNINGS_MAX: usize = 8;
 /// How often a replica that has lost its quorum looks whether its term is over.
 const TERM_CHECK: Duration = Duration::from_secs(1);
 
@@ -33,8 +35,8 @@ type Leading = Option<mpsc::Sender<Event>>;
 
 pub struct GatewayService {
     node: Node,
-    /// Why this replica has no sessions.
-    refusal: Option<&'static str>,
+    /// The gateway, or why this replica has none.
+    gateway: Result<Arc<Gateway>, &'static str>,
     leading: watch::Receiver<Leading>,
 }
 
@@ -45,12 +47,20 @@ impl GatewayService {
         mode: Option<Mode>,
         gateway: Option<Arc<Gateway>>,
     ) -> (GatewayService, impl Future<Output = ()>) {
-        let refusal = gateway.is_none().then_some(match mode {
+        let served = gateway.clone().ok_or(match mode {
             Some(Mode::Antrea) => "the group runs in mode antrea, where Antrea's agents carry Egress addresses",
             _ => "a replica runs without --egress-gateway",
         });
         let (sender, leading) = watch::channel(None);
-        (GatewayService { node: node.clone(), refusal, leading }, Box::pin(lead(node, gateway, sender)))
+        (GatewayService { node: node.clone(), gateway: served, leading }, Box::pin(lead(node, gateway, sender)))
+    }
+
+    /// Asks the task of the term.
+    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<Option<T>>) -> Event) -> Result<T, Status> {
+        let term = self.leading.borrow().clone().ok_or_else(|| unavailable("this replica does not lead", None))?;
+        let (asked, answer) = oneshot::channel();
+        drop(term.send(question(asked)).await);
+        answer.await.ok().flatten().ok_or_else(|| unavailable("the new leader has not heard of all agents yet", None))
     }
 }
 
@@ -63,7 +73,8 @@ async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<
                 Some(gateway) => Term::new(node.clone(), term, gateway.clone()).run(events).await,
                 // The sessions stay in the ledger, because their leases may still run.
                 None if node.read(Ledger::liveness) != Liveness::Kubelet => {
-                    record(node.clone(), term, PutSessions { liveness: Liveness::Kubelet, sessions: Vec::new() }).await;
+                    let put = PutSessions { liveness: Liveness::Kubelet, sessions: Vec::new() };
+                    record(node.clone(), term, Action::PutSessions(put)).await;
                 }
                 None => {}
             }
@@ -89,7 +100,7 @@ async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<
 /// Waits until this replica leads, and then passes on what the agent sends.
 async fn relay(
     mut leading: watch::Receiver<Leading>,
-    agent: PutAgent,
+    hello: Hello,
     check: impl FnOnce() -> Result<(), Status>,
     mut requests: Streaming<v1::SessionRequest>,
     responses: Responses,
@@ -101,8 +112,8 @@ async fn relay(
     if let Err(refusal) = check() {
         return responses.send(Err(refusal)).await.ok();
     }
-    let (PutAgent { node, boot, .. }, stream, is_open) = (agent, rand::random(), responses.downgrade());
-    term.send(Event::Opened { node: node.clone(), boot, stream, responses }).await.ok()?;
+    let (node, stream, is_open) = (hello.agent.node.clone(), rand::random(), responses.downgrade());
+    term.send(Event::Opened { hello, stream, responses }).await.ok()?;
     loop {
         let request = tokio::select! {
             request = requests.message() => request.ok().flatten().filter(|_| is_open.strong_count() > 0),
@@ -110,13 +121,26 @@ async fn relay(
         };
         let Some(request) = request else { break };
         if let Some(session_request::Request::Report(mut report)) = request.request {
-            for reason in report.carried.iter_mut().map(|it| &mut it.obstacle).chain([&mut report.trouble]) {
-                *reason = reason.chars().filter(|it| !it.is_control()).take(REASON_MAX).collect();
-            }
-            term.send(Event::Received { node: node.clone(), stream, report: Some(report) }).await.ok()?;
+            sanitise(&mut report);
+            term.send(Event::Received { node: node.clone(), stream, report: Some(Box::new(report)) }).await.ok()?;
         }
     }
     term.send(Event::Received { node, stream, report: None }).await.ok()
+}
+
+/// Bounds the texts of a report that may become a part of a status.
+fn sanitise(report: &mut v1::NodeReport) {
+    let mut reasons: Vec<_> =
+        report.carried.iter_mut().map(|it| &mut it.obstacle).chain([&mut report.trouble]).collect();
+    if let Some(health) = &mut report.health {
+        health.warnings.truncate(WARNINGS_MAX);
+        health.unserved_pools.retain(|pool, _| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
+        reasons.extend(health.unserved_pools.values_mut().chain(&mut health.warnings));
+        reasons.extend([&mut health.ipv4_fault, &mut health.ipv6_fault]);
+    }
+    for reason in reasons {
+        *reason = reason.chars().filter(|it| !it.is_control()).take(REASON_MAX).collect();
+    }
 }
 
 #[tonic::async_trait]
@@ -133,7 +157,7 @@ impl gateway_server::Gateway for GatewayService {
             _ => None,
         };
         let agent = identify(&caller, hello.as_ref())?;
-        if let Some(why) = self.refusal {
+        if let Err(why) = self.gateway {
             return Err(refused(why));
         }
         if caller.role != Role::Node {
@@ -141,9 +165,10 @@ impl gateway_server::Gateway for GatewayService {
         }
         let (responses, unsent) = mpsc::channel(ORDERS_MAX);
         let (node, name) = (self.node.clone(), agent.node.clone());
+        let hello = Hello { agent, pod_uid: caller.pod_uid.clone(), is_fresh: self.leading.borrow().is_some() };
         tokio::spawn(relay(
             self.leading.clone(),
-            agent,
+            hello,
             move || check_node_uid(&node, &caller, &name),
             requests,
             responses,
@@ -152,13 +177,29 @@ impl gateway_server::Gateway for GatewayService {
     }
 
     async fn describe(&self, _: Request<v1::DescribeRequest>) -> Result<Response<v1::DescribeResponse>, Status> {
-        if self.refusal.is_some() {
-            return Ok(Response::new(v1::DescribeResponse::default()));
-        }
-        let term = self.leading.borrow().clone().ok_or_else(|| unavailable("this replica does not lead", None))?;
-        let (asked, answer) = oneshot::channel();
-        drop(term.send(Event::Describe(asked)).await);
-        let answer = answer.await.ok().flatten();
-        answer.map(Response::new).ok_or_else(|| unavailable("the new leader has not heard of all agents yet", None))
+        let described =
+            if self.gateway.is_ok() { self.ask(Event::Describe).await? } else { v1::DescribeResponse::default() };
+        Ok(Response::new(described))
+    }
+
+    async fn explain_pod(
+        &self,
+        request: Request<v1::ExplainPodRequest>,
+    ) -> Result<Response<v1::ExplainPodResponse>, Status> {
+        let v1::ExplainPodRequest { namespace, name, destination } = request.into_inner();
+        let refusal = |_| Invalid {
+            field: "destination".to_owned(),
+            value: destination.clone(),
+            allowed: "an IP address".to_owned(),
+        };
+        let parsed = (!destination.is_empty()).then(|| destination.parse::<IpAddr>().map_err(refusal)).transpose();
+        let destination = parsed.map_err(invalid)?.map(|it| it.to_canonical());
+        let selection = match &self.gateway {
+            Ok(gateway) => gateway.view.explain_pod(&namespace, &name).await.map_err(|why| unavailable(&why, None))?,
+            Err(_) => None,
+        };
+        let Some(pod) = selection else { return Ok(Response::new(v1::ExplainPodResponse::default())) };
+        let pod = self.ask(|answer| Event::Explain { pod, destination, answer }).await?;
+        Ok(Response::new(v1::ExplainPodResponse { pod: Some(pod) }))
     }
 }

@@ -598,6 +598,9 @@
       panel: Lease left
     - name: agent_lease_renewals_total
       help: Renewals of the lease
+    - name: agent_lease_extensions_total
+      help: Renewals of the lease without a leader
+      panel: Renewals without a leader
     - name: agent_lease_lapses_total
       help: Leases that ran out while addresses were carried
       panel: Lapses of the lease
@@ -616,6 +619,13 @@
       help: Packets that were dropped so that they do not leave with a wrong address
       labels: {reason: [unplaced, unknown, stray]}
       panel: Dropped packets
+    - name: agent_egress_unknown_pod_packets_total
+      help: Packets that left the cluster while their Pod was unknown, so that no Egress applied to them
+      panel: Packets of unknown Pods
+    - name: agent_egress_repairs_total
+      help: Repairs of what another program had changed in the kernel
+      labels: {what: [addresses, fence, routes, tables]}
+      panel: Repairs
     - name: agent_egress_step_duration_seconds
       help: One change of the kernel's state
       histogram: true

@@ -10,7 +10,7 @@ use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::session::{Liveness, Session};
-use holdfast_statemachine::{Cause, Change, Event, Millis, PoolId, Waiting};
+use holdfast_statemachine::{Cause, Change, Event, Millis, Name, PoolId, Waiting};
 
 use super::answer::{holder, waiting};
 use super::words::{counted, interface_of, kind_and_name, time};

@@ -52,6 +52,8 @@ impl Node {
             except: Vec::new(),
             drops_unknown_pods: false,
             keeps_without_quorum: false,
+            asks_witnesses: true,
+            keeps_source_ports: false,
             restart_lease: Duration::ZERO,
             tunnel_port: 8479,
             tunnel_vni: 7600,
@@ -83,7 +85,15 @@ impl Node {
     /// Adds a link with addresses, and the routes to their subnets.
     pub fn link(&mut self, index: u32, name: &str, kind: &str, addresses: &[&str]) {
         let (name, kind, mac) = (name.to_owned(), kind.to_owned(), Some([2, 0, 0, 0, 0, index.to_le_bytes()[0]]));
-        let link = Link { name, kind, alias: String::new(), mac, mtu: 1500, master: None, flags: LinkFlags::Up };
+        let link = Link {
+            name,
+            kind,
+            alias: String::new(),
+            mac,
+            mtu: 1500,
+            master: None,
+            flags: LinkFlags::Up | LinkFlags::LowerUp,
+        };
         self.network.links.insert(index, link);
         for network in addresses.iter().map(|it| cidr(it)) {
             self.network.addresses.push(Address {
@@ -117,6 +127,7 @@ impl Node {
             node: node.to_owned(),
             selected: egress.is_some(),
             source: source.to_owned(),
+            port_block: if egress.is_some() { 9 } else { 0 },
             egress_node: egress_node.to_owned(),
             ..v1::PodRoute::default()
         };

@@ -1,5 +1,6 @@
 //! The data plane without a kernel: what it plans, and the rule sets that it would program.
 
+mod checks;
 mod fixture;
 mod plan;
 mod ruleset;

@@ -1,14 +1,23 @@
 //! Golden rule sets. A change of what the agent programs shows as a diff of `golden/`, which `cargo xtask generate`
 //! writes. The Egress tier shows that a kernel does the right thing with them.
 
-use super::fixture::Node;
-use crate::egress::fence;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::fixture::{Node, ip};
+use crate::egress::fence::{self, Lengths};
+use crate::netlink::nft::Table;
 
 #[track_caller]
 fn assert_golden(name: &str, node: &Node) {
     let plan = node.plan();
-    let tables = [plan.inet(Some(1450)), plan.tunnel(), fence::checks(&plan.fenced(), &plan.uplinks), fence::grants()];
-    let text: String = tables.into_iter().chain(plan.bridge()).map(|table| table.to_string()).collect();
+    let tables = [plan.inet(Some(1450)), plan.tunnel(), fence::checks(&plan.fenced(), &plan.uplinks)];
+    assert_listing(name, tables.into_iter().chain(plan.bridge(&BTreeSet::new())));
+}
+
+#[track_caller]
+fn assert_listing(name: &str, tables: impl IntoIterator<Item = Table>) {
+    let text: String = tables.into_iter().map(|table| table.to_string()).collect();
     let path = format!("{}/src/egress/tests/golden/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("HOLDFAST_BLESS").is_some() {
         std::fs::write(&path, &text).expect("writes");
@@ -21,6 +30,7 @@ fn assert_golden(name: &str, node: &Node) {
 #[test]
 fn golden_rules_of_a_node_with_routed_pods() {
     let mut node = Node::routed();
+    node.desired.awaits_pods = true;
     let limited = node.host("10.88.200.1", 1);
     (limited.rate_bits_per_second, limited.burst_bits) = (8_000_000, 80_000);
     node.host("fd88::e:1", 1);
@@ -40,4 +50,10 @@ fn golden_rules_of_a_node_with_bridged_pods_that_drops_unknown_ones() {
     node.pod("10.88.1.2", "here", None);
     node.pod("10.88.1.5", "here", Some(("10.88.200.2", "there")));
     assert_golden("bridged", &node);
+}
+
+#[test]
+fn golden_rules_of_the_lease() {
+    let lengths = Lengths { usual: Duration::from_secs(3), restart: Duration::from_mins(1) };
+    assert_listing("lease", [fence::grants(&[(ip("10.88.200.1"), 7)].into(), lengths, &[0; 16])]);
 }

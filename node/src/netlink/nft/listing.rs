@@ -22,6 +22,9 @@ fn expression(expression: &Expressions) -> String {
         let attributes = attributes.iter().map(|attribute| {
             let mut value = vec![0; attribute.value_len()];
             attribute.emit_value(&mut value);
+            if expression_type == "dynset" && attribute.kind() == 1 {
+                return String::from_utf8_lossy(&value).replace('\0', "");
+            }
             format!("{}={}", attribute.kind(), value.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
         });
         return format!("{expression_type}({})", attributes.collect::<Vec<_>>().join(", "));
@@ -36,7 +39,7 @@ impl fmt::Display for Table {
         for (name, set) in &self.sets {
             writeln!(f, "  set {name} {:?}", set.kind)?;
             for (key, value) in &set.elements {
-                let key = from_octets(key).expect("only the keys of timed sets are no addresses");
+                let key = from_octets(key).expect("only the keys of dynamic sets are no addresses");
                 match value {
                     Value::None => writeln!(f, "    {key}")?,
                     value => writeln!(f, "    {key} {value:?}")?,

@@ -1,17 +1,23 @@
 //! Rules, in the words of nft(8). Each test loads a field into the first register, and looks at it there.
 
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
 use netlink_packet_core::DefaultNla;
 use netlink_packet_netfilter::nftables::{
     Bitwise, Cmp, DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute, Lookup, Meta, MetaKey,
     Operator, Payload, Register, Verdict, VerdictAttribute,
 };
 
+use super::table::timeout_millis;
 use crate::netlink::ip::Family;
 use crate::netlink::socket::{attribute, encoded};
 
 const REGISTER: Register = Register::Reg1;
 /// The same register, where an attribute is a plain number.
 const NFT_REG_1: u32 = 1;
+const NFT_DYNSET_OP_UPDATE: u32 = 1;
+const NFT_DYNSET_OP_DELETE: u32 = 2;
 
 /// Something about a packet.
 #[derive(Clone, Copy)]
@@ -26,13 +32,20 @@ pub enum Field {
     Destination,
     /// `ct original ip saddr`: who began the connection.
     Initiator,
+    /// `ct original ip daddr`: the destination before DNAT.
+    Asked,
     /// `ct reply ip daddr`: the source that the other end sees.
     Translated,
-    /// `ct state` and `ct direction`.
+    /// `ct state`, `ct status` and `ct direction`.
     State,
+    Status,
     Direction,
     /// `fib daddr type`.
     DestinationType,
+    /// `ct id ^ NUMBER`.
+    ConnectionId(u32),
+    /// This number, whatever the packet is.
+    Constant(u32),
 }
 
 #[derive(Clone, Default)]
@@ -78,6 +91,14 @@ impl Rule {
         self.load(field).compare(Operator::Equal, value)
     }
 
+    pub fn is_not(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
+        self.load(field).compare(Operator::NotEqual, value)
+    }
+
+    pub fn has_none_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
+        self.load(field).bits(bits, [0; N]).compare(Operator::Equal, [0; N])
+    }
+
     pub fn has_any_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
         self.load(field).bits(bits, [0; N]).compare(Operator::NotEqual, [0; N])
     }
@@ -90,10 +111,15 @@ impl Rule {
         self.load(field).look_up(set, Lookup::Flags(1))
     }
 
-    /// Whether a set of marks has this one, whatever the packet is.
-    pub fn set_has(self, set: &str, mark: u32) -> Rule {
-        // nft(8) could not list a rule that looks up a constant.
-        self.load(Field::Meta(MetaKey::Mark)).bits([0; 4], mark.to_ne_bytes()).look_up(set, Lookup::Flags(0))
+    /// `update @SET { FIELD timeout TIME }`. The kernel does this without a transaction.
+    pub fn insert(self, field: Field, set: &str, timeout: Option<Duration>) -> Rule {
+        let timeout = timeout.map(|time| attribute(6, timeout_millis(time).to_be_bytes()));
+        self.load(field).dynset(NFT_DYNSET_OP_UPDATE, set, timeout)
+    }
+
+    /// `delete @SET { FIELD }`.
+    pub fn remove(self, field: Field, set: &str) -> Rule {
+        self.load(field).dynset(NFT_DYNSET_OP_DELETE, set, None)
     }
 
     pub fn l4proto(self, protocol: u8) -> Rule {
@@ -111,6 +137,11 @@ impl Rule {
     pub fn has_mark(self, mask: u32, value: u32) -> Rule {
         let masked = self.load(Field::Meta(MetaKey::Mark)).bits(mask.to_ne_bytes(), [0; 4]);
         masked.compare(Operator::Equal, value.to_ne_bytes())
+    }
+
+    pub fn lacks_mark(self, mask: u32, value: u32) -> Rule {
+        let masked = self.load(Field::Meta(MetaKey::Mark)).bits(mask.to_ne_bytes(), [0; 4]);
+        masked.compare(Operator::NotEqual, value.to_ne_bytes())
     }
 
     pub fn set_mark(self, mask: u32, value: u32) -> Rule {
@@ -135,12 +166,23 @@ impl Rule {
         self.immediate(REGISTER, DataAttribute::Value(size.to_be_bytes().into())).other("exthdr", option)
     }
 
-    /// `snat to ip saddr`, or `snat to ip saddr map @MAP`.
-    pub fn snat(self, map: Option<&str>) -> Rule {
-        // The type, the family, and the register.
-        let nat = vec![number(1, 0), number(2, self.family().pick(2, 10)), number(3, NFT_REG_1)];
-        let mapped = |rule: Rule, map| rule.look_up(map, Lookup::DestinationRegister(REGISTER));
-        map.into_iter().fold(self.load(Field::Source), mapped).other("nat", nat)
+    /// `snat to ip saddr map @MAP : PORTS`.
+    pub fn snat(self, map: &str, ports: Option<&RangeInclusive<u16>>) -> Rule {
+        // The type, the family, and the registers of the address and of the two ports.
+        let mut nat = vec![number(1, 0), number(2, self.family().pick(2, 10)), number(3, NFT_REG_1)];
+        let mut rule = self.load(Field::Source).look_up(map, Lookup::DestinationRegister(REGISTER));
+        if let Some(ports) = ports {
+            nat.extend([number(5, 2), number(6, 3)]);
+            for (register, port) in [(Register::Reg2, ports.start()), (Register::Reg3, ports.end())] {
+                rule = rule.immediate(register, DataAttribute::Value(port.to_be_bytes().into()));
+            }
+        }
+        rule.other("nat", nat)
+    }
+
+    /// `reject with tcp reset`.
+    pub fn reset(self) -> Rule {
+        self.other("reject", vec![number(1, 1)])
     }
 
     /// `limit rate over RATE bytes/second burst BURST bytes`.
@@ -204,8 +246,13 @@ impl Rule {
             Field::Source => payload(1, self.family().pick(12, 8), self.family().width()),
             Field::Destination => payload(1, self.family().pick(16, 24), self.family().width()),
             Field::Initiator => ct(self.family().pick(19, 21), Some(0)),
+            Field::Asked => ct(self.family().pick(20, 22), Some(0)),
             Field::Translated => ct(self.family().pick(20, 22), Some(1)),
             Field::State => ct(0, None),
+            Field::Status => ct(2, None),
+            Field::ConnectionId(other) => return self.then(ct(23, None)).bits([0xff; 4], other.to_be_bytes()),
+            // nft(8) could not list a rule that looks up an immediate.
+            Field::Constant(value) => return self.load(Field::Meta(MetaKey::Mark)).bits([0; 4], value.to_ne_bytes()),
             Field::Direction => ct(1, None),
             // The register, "the type", and "of the destination".
             Field::DestinationType => other("fib", vec![number(1, NFT_REG_1), number(2, 3), number(3, 2)]),
@@ -228,9 +275,18 @@ impl Rule {
         ]))
     }
 
+    fn set_name(&self, set: &str) -> String {
+        self.family.map_or_else(|| set.to_owned(), |family| set_name(set, family))
+    }
+
     fn look_up(self, set: &str, how: Lookup) -> Rule {
-        let set = self.family.map_or_else(|| set.to_owned(), |family| set_name(set, family));
+        let set = self.set_name(set);
         self.then(Expressions::Lookup(vec![Lookup::Set(set), Lookup::SourceRegister(REGISTER), how]))
+    }
+
+    fn dynset(self, operation: u32, set: &str, timeout: Option<DefaultNla>) -> Rule {
+        let attributes = [attribute(1, self.set_name(set) + "\0"), number(3, operation), number(4, NFT_REG_1)];
+        self.other("dynset", attributes.into_iter().chain(timeout).collect())
     }
 
     fn store(self, key: MetaKey) -> Rule {

@@ -10,7 +10,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 use super::rule::{Rule, set_name};
 use crate::netlink::ip::{Family, Networks, octets};
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableId(pub NetfilterProtoFamily, pub &'static str);
 
 impl TableId {
@@ -35,6 +35,11 @@ pub enum Value {
     Timeout(Duration),
 }
 
+/// To the kernel, 0 means for ever.
+pub(super) fn timeout_millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(0).max(10)
+}
+
 pub type Elements = BTreeMap<Vec<u8>, Value>;
 
 /// The kernel cannot change the kind of a set, so a set whose kind changes needs a new name.
@@ -42,14 +47,15 @@ pub type Elements = BTreeMap<Vec<u8>, Value>;
 pub enum SetKind {
     Plain,
     Intervals,
-    Timed,
+    /// Rules fill it, and its elements may expire. They are neither read nor compared.
+    Dynamic,
     ToAddress,
     ToMac,
     ToChain,
 }
 
 pub struct Set {
-    /// The family of its keys. Without one they are marks.
+    /// The family of its keys. Without one they are numbers.
     pub family: Option<Family>,
     pub kind: SetKind,
     pub elements: Elements,
@@ -64,6 +70,12 @@ pub enum Hook {
     Egress(String),
 }
 
+impl Hook {
+    pub(super) fn comment(&self) -> String {
+        format!("{self:?}").replace('"', "")
+    }
+}
+
 pub struct Chain {
     pub hook: Option<Hook>,
     pub rules: Vec<Rule>,
@@ -72,7 +84,7 @@ pub struct Chain {
 impl Chain {
     /// The chain's comment in the kernel, by which a change of its hook is noticed.
     pub(super) fn comment(&self) -> Option<String> {
-        self.hook.as_ref().map(|hook| format!("{hook:?}").replace('"', ""))
+        self.hook.as_ref().map(Hook::comment)
     }
 }
 
@@ -91,9 +103,9 @@ impl Table {
         self.chains.insert(name.to_owned(), Chain { hook, rules: rules.into_iter().collect() });
     }
 
-    /// An empty set of marks, whose elements expire.
-    pub fn timed_set(&mut self, name: &str) {
-        self.sets.insert(name.to_owned(), Set { family: None, kind: SetKind::Timed, elements: Elements::new() });
+    /// A dynamic set of 32-bit numbers.
+    pub fn numbers(&mut self, name: &str) {
+        self.sets.insert(name.to_owned(), Set { family: None, kind: SetKind::Dynamic, elements: Elements::new() });
     }
 
     /// A map for each family.

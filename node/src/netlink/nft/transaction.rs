@@ -13,7 +13,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProto
 
 use super::present::Present;
 use super::rule::{Rule, verdict};
-use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value};
+use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value, timeout_millis};
 use crate::netlink::socket::{Netlink, Requests};
 
 /// The elements of one message are one attribute, which has at most 64 KiB.
@@ -39,7 +39,7 @@ impl Transaction {
             return Ok(());
         }
         self.control(ControlMessage::BatchEnd);
-        netlink.send(&self.0, |_| {})
+        netlink.change(&self.0)
     }
 
     /// Changes what differs. Whatever is removed goes after all that refers to it.
@@ -95,6 +95,11 @@ impl Transaction {
         wanted.sets.iter().for_each(|(name, set)| self.add_set(wanted.id, name, set));
     }
 
+    /// Removes all elements of a set of numbers.
+    pub fn flush(&mut self, id: TableId, set: &str) {
+        self.replace_elements(id, set, &Elements::new());
+    }
+
     /// Gives the sets of a table their elements, whatever they have now.
     pub fn refill(&mut self, wanted: &Table) {
         wanted.sets.iter().for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
@@ -104,24 +109,24 @@ impl Transaction {
         self.push(id, "", 0, NfTablesMessage::DeleteTable(table(id)));
     }
 
-    pub fn replace_rules(&mut self, id: TableId, chain: &str, rules: &[Rule]) {
-        let place = vec![RuleAttribute::Table(id.name()), RuleAttribute::Chain(chain.to_owned())];
-        self.push(id, chain, 0, NfTablesMessage::DeleteRule(RuleMessage { attributes: place.clone() }));
-        for rule in rules {
-            let mut attributes = place.clone();
-            attributes.push(RuleAttribute::Expressions(rule.expressions.clone()));
-            attributes.push(RuleAttribute::UserData(comment(&rule.digest())));
-            self.push(id, chain, NLM_F_CREATE | NLM_F_APPEND, NfTablesMessage::NewRule(RuleMessage { attributes }));
-        }
+    fn replace_rules(&mut self, id: TableId, chain: &str, rules: &[Rule]) {
+        let attributes = vec![RuleAttribute::Table(id.name()), RuleAttribute::Chain(chain.to_owned())];
+        self.push(id, chain, 0, NfTablesMessage::DeleteRule(RuleMessage { attributes }));
+        rules.iter().for_each(|rule| self.append_rule(id, chain, rule));
+    }
+
+    pub fn append_rule(&mut self, id: TableId, chain: &str, rule: &Rule) {
+        let attributes = vec![
+            RuleAttribute::Table(id.name()),
+            RuleAttribute::Chain(chain.to_owned()),
+            RuleAttribute::Expressions(rule.expressions.clone()),
+            RuleAttribute::UserData(comment(&rule.digest())),
+        ];
+        self.push(id, chain, NLM_F_CREATE | NLM_F_APPEND, NfTablesMessage::NewRule(RuleMessage { attributes }));
     }
 
     /// An element that exists fails the transaction.
-    pub fn add_elements<'a>(
-        &mut self,
-        id: TableId,
-        set: &str,
-        all: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>,
-    ) {
+    fn add_elements<'a>(&mut self, id: TableId, set: &str, all: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>) {
         let all: Vec<_> = all.into_iter().map(|(key, value)| element(key, value)).collect();
         for part in all.chunks(ELEMENTS_MAX) {
             self.push(id, set, NLM_F_CREATE | NLM_F_EXCL, NfTablesMessage::NewSetElement(list(id, set, part)));
@@ -129,7 +134,7 @@ impl Transaction {
     }
 
     /// An element that is missing or has expired fails the transaction.
-    pub fn remove_elements<'a>(&mut self, id: TableId, set: &str, keys: impl IntoIterator<Item = &'a Vec<u8>>) {
+    fn remove_elements<'a>(&mut self, id: TableId, set: &str, keys: impl IntoIterator<Item = &'a Vec<u8>>) {
         let all: Vec<_> = keys.into_iter().map(|key| element(key, &Value::None)).collect();
         for part in all.chunks(ELEMENTS_MAX) {
             self.push(id, set, 0, NfTablesMessage::DeleteSetElement(list(id, set, part)));
@@ -146,7 +151,7 @@ impl Transaction {
         let (flags, data) = match set.kind {
             SetKind::Plain => (SetFlags::empty(), None),
             SetKind::Intervals => (SetFlags::Interval, None),
-            SetKind::Timed => (SetFlags::Timeout, None),
+            SetKind::Dynamic => (SetFlags::Timeout | SetFlags::Eval, None),
             SetKind::ToAddress => (SetFlags::Map, Some(key)),
             SetKind::ToMac => (SetFlags::Map, Some(MAC)),
             SetKind::ToChain => (SetFlags::Map, Some(VERDICT)),
@@ -210,13 +215,13 @@ fn table(id: TableId) -> TableMessage {
 }
 
 /// Without elements it means all of the set's.
-fn list(id: TableId, set: &str, elements: &[ListAttribute<SetElementAttribute>]) -> SetElementMessage {
+pub(super) fn list(id: TableId, set: &str, elements: &[ListAttribute<SetElementAttribute>]) -> SetElementMessage {
     let mut attributes = vec![SetElementList::Table(id.name()), SetElementList::Set(set.to_owned())];
     attributes.extend((!elements.is_empty()).then(|| SetElementList::Elements(elements.to_vec())));
     SetElementMessage { attributes }
 }
 
-fn element(key: &[u8], value: &Value) -> ListAttribute<SetElementAttribute> {
+pub(super) fn element(key: &[u8], value: &Value) -> ListAttribute<SetElementAttribute> {
     let key = SetElementAttribute::Key(DataAttribute::Value(key.to_vec()));
     let value = match value {
         Value::None => return ListAttribute::Element(vec![key]),
@@ -224,8 +229,7 @@ fn element(key: &[u8], value: &Value) -> ListAttribute<SetElementAttribute> {
         Value::Data(data) => SetElementAttribute::Data(DataAttribute::Value(data.clone())),
         Value::Goto(chain) => SetElementAttribute::Data(verdict(Verdict::Goto, Some(chain))),
         Value::Comment(text) => SetElementAttribute::UserData(comment(text)),
-        // To the kernel, 0 means for ever.
-        Value::Timeout(time) => SetElementAttribute::Timeout(u64::try_from(time.as_millis()).unwrap_or(0).max(10)),
+        Value::Timeout(time) => SetElementAttribute::Timeout(timeout_millis(*time)),
     };
     ListAttribute::Element(vec![key, value])
 }

@@ -1,0 +1,45 @@
+//! What the leader and the agents must compute alike in `holdfast.v1.Gateway`.
+
+use std::ops::RangeInclusive;
+
+use ring::hmac;
+
+/// The source ports are split into at most 2^10 blocks.
+pub const PORT_DEPTH_MAX: u32 = 10;
+
+/// The source ports that a Pod may use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourcePorts {
+    /// For connections from a port below 1024, which servers such as NFS require.
+    pub privileged: RangeInclusive<u16>,
+    /// For all others.
+    pub unprivileged: RangeInclusive<u16>,
+}
+
+impl SourcePorts {
+    /// Those of a `PodRoute.port_block`. `None` if the Pod keeps its own ports.
+    pub fn of(block: u32) -> Option<SourcePorts> {
+        let depth = block.checked_ilog2().filter(|depth| *depth <= PORT_DEPTH_MAX)?;
+        let part = |first: u32, count: u32| {
+            let size = count >> depth;
+            let start = first + (block - (1 << depth)) * size;
+            Some(u16::try_from(start.max(1)).ok()?..=u16::try_from((start + size - 1).max(1)).ok()?)
+        };
+        Some(SourcePorts { privileged: part(0, 1024)?, unprivileged: part(1024, 64_512)? })
+    }
+}
+
+/// A key for one Node. A witness's key is derived from that of its set, and the key of a pair from the witness's.
+pub fn derive_key(parent: &[u8], node: &str) -> Vec<u8> {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, parent), node.as_bytes()).as_ref().to_vec()
+}
+
+#[test]
+fn the_blocks_of_one_depth_divide_the_ports() {
+    for depth in 0..=PORT_DEPTH_MAX {
+        let blocks = (1 << depth..2 << depth).filter_map(SourcePorts::of);
+        assert!(blocks.clone().flat_map(|it| it.unprivileged).eq(1024..=u16::MAX), "{depth}");
+        assert!(depth == PORT_DEPTH_MAX || blocks.flat_map(|it| it.privileged).eq(1..1024), "{depth}");
+    }
+    assert_eq!([0, 2 << PORT_DEPTH_MAX].map(SourcePorts::of), [None, None]);
+}

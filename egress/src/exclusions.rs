@@ -1,0 +1,78 @@
+//! From which pools each Node is to be excluded: those that it cannot serve, and all while it is cordoned.
+//!
+//! An exclusion never leaves a pool without Nodes. An Egress IP is no worse off on a Node that reports a fault, and its
+//! status says why.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::session::PutExclusions;
+
+use crate::health::Health;
+use crate::lease::Agent;
+use crate::placements::{Place, Placements, Pool};
+
+/// The rows that the ledger should have otherwise.
+pub fn changes(
+    decided: &Placements,
+    agents: &BTreeMap<Name, Agent>,
+    health: &Health,
+    now: Instant,
+) -> Vec<(Name, BTreeSet<Name>)> {
+    let mut wanted: BTreeMap<_, _> = decided.exclusions.keys().map(|node| (node.clone(), BTreeSet::new())).collect();
+    let mut loads = BTreeMap::<&Name, usize>::new();
+    for item in &decided.addresses {
+        if let Place::On(node) = &item.place {
+            *loads.entry(node).or_default() += 1;
+        }
+    }
+    for pool in &decided.pools {
+        for node in excluded(pool, decided, agents, health, &loads, now) {
+            let pools = wanted.entry(node.clone()).or_default();
+            pools.extend((pools.len() < PutExclusions::POOLS_MAX).then(|| pool.name.clone()));
+        }
+    }
+    wanted.retain(|node, pools| decided.exclusions.get(node) != Some(pools));
+    wanted.into_iter().take(PutExclusions::MAX).collect()
+}
+
+fn excluded<'a>(
+    pool: &Pool,
+    decided: &'a Placements,
+    agents: &BTreeMap<Name, Agent>,
+    health: &Health,
+    loads: &BTreeMap<&Name, usize>,
+    now: Instant,
+) -> Vec<&'a Name> {
+    let (mut unfit, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    for (node, host) in decided.nodes.iter().filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels)) {
+        let Some(agent) = agents.get(node).filter(|agent| agent.carries()) else { continue };
+        let was_excluded = || decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
+        // An agent that restarts has not checked its Node yet.
+        let is_unfit = match health.of(node) {
+            Some(_) => health.why_unfit(node, &pool.name, now).is_some(),
+            None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
+        };
+        match (is_unfit, host.is_cordoned) {
+            (true, _) => unfit.push(node),
+            (false, true) => cordoned.push(node),
+            (false, false) if agent.takes() => {
+                others.push(host.capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)))
+            }
+            (false, false) => {}
+        }
+    }
+    if others.is_empty() {
+        return if cordoned.is_empty() { Vec::new() } else { unfit };
+    }
+    let needs_room = |place: &Place| match place {
+        Place::On(node) => cordoned.contains(&node) || unfit.contains(&node),
+        place => matches!(place, Place::Nowhere),
+    };
+    let needed = decided.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
+    if needed.count() <= others.iter().sum() {
+        unfit.append(&mut cordoned);
+    }
+    unfit
+}

@@ -1,0 +1,126 @@
+//! Says with which source a Pod's traffic leaves the cluster, and why.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Instant;
+
+use holdfast_api::gateway::SourcePorts;
+use holdfast_api::v1;
+use holdfast_bridge::gateway::{Cluster, PodSelection, Realised};
+use holdfast_statemachine::PoolKind;
+use ipnet::IpNet;
+
+use crate::health::Health;
+use crate::placements::Placements;
+use crate::routes::Routes;
+use crate::status::AddressStates;
+
+/// What the leader knows.
+pub struct Explainer<'a> {
+    pub cluster: &'a Cluster,
+    pub decided: &'a Placements,
+    pub routes: &'a Routes,
+    pub health: &'a Health,
+    pub states: &'a AddressStates,
+    pub now: Instant,
+}
+
+impl Explainer<'_> {
+    pub fn pod(&self, pod: &PodSelection, destination: Option<IpAddr>) -> v1::PodEgress {
+        let addresses = pod.addresses.iter().filter(|it| destination.is_none_or(|to| to.is_ipv4() == it.is_ipv4()));
+        v1::PodEgress {
+            node: pod.node.to_string(),
+            egress: pod.egress.as_deref().unwrap_or_default().to_owned(),
+            selection: pod.why.clone(),
+            paths: addresses.map(|address| self.path(pod, *address, destination)).collect(),
+        }
+    }
+
+    fn path(&self, pod: &PodSelection, address: IpAddr, destination: Option<IpAddr>) -> v1::EgressPath {
+        let route = self.routes.route(address).unwrap_or_default();
+        let (node, egress_node) = (&pod.node, route.egress_node.as_str());
+        let exempt = destination.and_then(|to| self.exemption(node, address, to));
+        let rule = match self.routes.is_applied(node, address) {
+            Some(true) => "yes",
+            Some(false) => "pending",
+            None => "unknown",
+        };
+        let tunnel = match self.health.of(node) {
+            _ if exempt.is_some() || egress_node.is_empty() || egress_node == &**node => "unused",
+            Some(health) if health.reached.iter().any(|it| it == egress_node) => "up",
+            _ if self.health.unreached(node, self.now).contains(&egress_node) => "down",
+            _ => "unknown",
+        };
+        let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
+        let verdict = match (&pod.egress, route.source.parse()) {
+            (None, _) => "It leaves as the CNI decides, because no Egress selects the Pod.".to_owned(),
+            _ if exempt.is_some() => "It leaves as the CNI decides, because the destination is exempt.".to_owned(),
+            _ if !self.routes.is_connected(node) => {
+                format!(
+                    "No agent of Node {node} is connected. Unless one has left its rules there, the Egress is not applied."
+                )
+            }
+            (Some(egress), Err(_)) => format!(
+                "It is dropped, because Egress {egress} has no {family} address on a Node: see `holdfast egress list`."
+            ),
+            (Some(egress), Ok(source)) => match self.states.realised(egress, source) {
+                Some(Realised::On(_)) => format!("It leaves from {source}, by Node {egress_node}."),
+                Some(Realised::Impaired(_, why)) => format!("It is to leave from {source}, but may not pass: {why}."),
+                Some(Realised::Pending(why) | Realised::Blocked(why)) => format!("It is dropped for now: {why}."),
+                Some(Realised::Unplaced) | None => format!("It is dropped, because {source} has no Node."),
+            },
+        };
+        let ports =
+            SourcePorts::of(route.port_block).filter(|_| !self.health.of(node).is_none_or(|it| it.keeps_source_ports));
+        let mut path = v1::EgressPath {
+            pod_address: address.to_string(),
+            verdict,
+            rule: rule.to_owned(),
+            tunnel: tunnel.to_owned(),
+            ..v1::EgressPath::default()
+        };
+        match exempt {
+            Some(why) => path.exempt = why,
+            None if route.source.is_empty() => {}
+            None => {
+                path.source_ports = ports
+                    .map(|it| format!("{}-{}", it.unprivileged.start(), it.unprivileged.end()))
+                    .unwrap_or_default();
+                (path.source, path.egress_node) = (route.source, route.egress_node);
+            }
+        }
+        path
+    }
+
+    /// Why no Egress applies to a destination. The agent's `Plan::internal` has the same networks.
+    fn exemption(&self, node: &str, pod: IpAddr, to: IpAddr) -> Option<String> {
+        let is_on_link = match to {
+            IpAddr::V4(to) => to.is_link_local() || to >= Ipv4Addr::new(224, 0, 0, 0),
+            IpAddr::V6(to) => to.is_unicast_link_local() || to.is_multicast(),
+        };
+        let within = |networks: &[IpNet]| networks.iter().copied().find(|it| it.contains(&to));
+        let reported = |list: fn(&v1::NodeHealth) -> &Vec<String>| {
+            self.health
+                .of(node)
+                .into_iter()
+                .flat_map(list)
+                .filter_map(|it| it.parse().ok())
+                .find(|it: &IpNet| it.contains(&to))
+        };
+        let is_bridged = self.health.of(node).is_some_and(|it| it.bridged_pods.contains(&pod.to_string()));
+        let reasons = [
+            is_on_link.then(|| "a link-local, multicast or broadcast address".to_owned()),
+            within(&self.cluster.services).map(|it| {
+                format!("in the Service CIDR {it}; an endpoint outside the cluster is reached through the Egress all the same")
+            }),
+            self.cluster.nodes.iter().find(|(_, it)| it.addresses.contains(&to)).map(|(name, _)| format!("an address of Node {name}")),
+            within(&self.cluster.networks).map(|it| format!("in the Pod CIDR {it}")),
+            self.decided.ranges.iter().find(|(_, it)| it.contains(&to)).map(|(pool, _)| match pool.kind {
+                PoolKind::IpPool => format!("in a range of {pool}, so it counts as a Pod's address"),
+                PoolKind::ExternalIpPool => format!("in a range of {pool}, so it counts as an Egress IP, even if it is unused"),
+            }),
+            reported(|it| &it.except).map(|it| format!("in {it}, which is in the agent's --egress-except")),
+            reported(|it| &it.bridged_lans).filter(|_| is_bridged).map(|it| format!("in {it}, the LAN that the Pod is bridged to")),
+        ];
+        reasons.into_iter().flatten().next().map(|why| format!("{to} is {why}"))
+    }
+}

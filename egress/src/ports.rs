@@ -1,0 +1,97 @@
+//! Gives each Pod of an Egress a block of source ports that no other Pod has: a buddy allocator.
+//!
+//! Block 2^d + i is part i of 2^d equal parts, so the halves of block b are 2b and 2b + 1.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_api::gateway::PORT_DEPTH_MAX;
+
+/// No block is larger than an eighth, so that the first eight Pods take nothing from each other.
+const LARGEST: std::ops::Range<u32> = 8..16;
+
+/// The blocks of one Egress and family.
+pub struct PortBlocks {
+    free: BTreeSet<u32>,
+    used: BTreeMap<u32, IpAddr>,
+    of_pod: BTreeMap<IpAddr, u32>,
+}
+
+impl Default for PortBlocks {
+    fn default() -> PortBlocks {
+        PortBlocks { free: LARGEST.collect(), used: BTreeMap::new(), of_pod: BTreeMap::new() }
+    }
+}
+
+impl PortBlocks {
+    pub fn of(&self, pod: IpAddr) -> Option<u32> {
+        self.of_pod.get(&pod).copied()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.used.is_empty()
+    }
+
+    /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not free.
+    pub fn claim(&mut self, pod: IpAddr, block: u32) -> bool {
+        let ancestors = (0..=PORT_DEPTH_MAX).map(|up| block >> up);
+        let Some(up) = ancestors.clone().position(|it| self.free.contains(&it)).filter(|_| block < 2 << PORT_DEPTH_MAX)
+        else {
+            return false;
+        };
+        self.free.remove(&(block >> up));
+        self.free.extend(ancestors.take(up).map(|it| it ^ 1));
+        self.give(pod, block);
+        true
+    }
+
+    /// Gives a Pod the largest free block, or else half of the largest block. Returns the Pod that has lost that half.
+    /// Beyond 1,024 Pods it gives nothing.
+    pub fn take(&mut self, pod: IpAddr) -> Option<IpAddr> {
+        if let Some(block) = self.free.pop_first() {
+            self.give(pod, block);
+            return None;
+        }
+        let (block, other) = self.used.first_entry().filter(|it| *it.key() < 1 << PORT_DEPTH_MAX)?.remove_entry();
+        self.give(other, 2 * block);
+        self.give(pod, 2 * block + 1);
+        Some(other)
+    }
+
+    pub fn release(&mut self, pod: IpAddr) {
+        let Some(mut block) = self.of_pod.remove(&pod) else { return };
+        self.used.remove(&block);
+        while !LARGEST.contains(&block) && self.free.remove(&(block ^ 1)) {
+            block /= 2;
+        }
+        self.free.insert(block);
+    }
+
+    fn give(&mut self, pod: IpAddr, block: u32) {
+        self.used.insert(block, pod);
+        self.of_pod.insert(pod, block);
+    }
+}
+
+#[test]
+fn no_two_pods_share_a_port_and_1024_fit() {
+    use holdfast_api::gateway::SourcePorts;
+    use rand::{RngExt, SeedableRng};
+    let (mut random, mut blocks) = (rand::rngs::StdRng::seed_from_u64(1), PortBlocks::default());
+    let pod = |number: u32| IpAddr::from(number.to_be_bytes());
+    for step in 0..5_000 {
+        let (pod, block) = (pod(random.random_range(0..300)), random.random_range(0..3_000));
+        blocks.release(pod);
+        if step % 3 != 0 && !blocks.claim(pod, block) {
+            blocks.take(pod);
+        }
+    }
+    (1_000..3_000).for_each(|number| _ = blocks.take(pod(number)));
+    let mut ranges: Vec<_> =
+        blocks.of_pod.values().filter_map(|it| SourcePorts::of(*it)).map(|it| it.unprivileged).collect();
+    ranges.sort_by_key(|range| *range.start());
+    assert_eq!(ranges.len(), 1_024);
+    assert!(ranges.into_iter().flatten().eq(1_024..=u16::MAX));
+    (0..3_000).for_each(|number| blocks.release(pod(number)));
+    assert!(blocks.is_empty() && blocks.free.into_iter().eq(LARGEST));
+}

@@ -1,0 +1,69 @@
+//! Proposes the gateway's commands.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use holdfast_raft::Node;
+use holdfast_statemachine::{Action, Command, Source};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::warn;
+
+/// How long one proposal may take, and the pause before the next.
+const PROPOSAL: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Proposes a command until the ledger has it. Giving up would leave it unknown what the ledger has.
+pub async fn record(node: Node, term: u64, action: Action) {
+    let command = Command { source: Source::Kubernetes, only_in_term: Some(term), action };
+    loop {
+        drop(node.leadership().wait_for(|leads| *leads == Some(term)).await);
+        let proposed = node.propose_here(vec![command.clone()], Instant::now() + PROPOSAL).await;
+        let why = match proposed.map(|it| it.outcomes.into_iter().find_map(Result::err)) {
+            Ok(None) => return,
+            Ok(Some(rejection)) => rejection.to_string(),
+            Err(error) => error.to_string(),
+        };
+        warn!(why, command = command.action.name(), "a command of the Egress gateway is not recorded yet");
+        sleep(PAUSE).await;
+    }
+}
+
+/// The rows that a command sets.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rows {
+    Sessions,
+    Witnesses,
+    Exclusions,
+}
+
+/// Has at most one command under way for each kind of rows.
+pub struct Recorder {
+    node: Node,
+    term: u64,
+    tasks: JoinSet<Rows>,
+    busy: BTreeSet<Rows>,
+}
+
+impl Recorder {
+    pub fn new(node: Node, term: u64) -> Recorder {
+        Recorder { node, term, tasks: JoinSet::new(), busy: BTreeSet::new() }
+    }
+
+    /// Asks for a command and proposes it, unless one is under way.
+    pub fn offer(&mut self, rows: Rows, action: impl FnOnce() -> Option<Action>) {
+        if let Some(action) = (!self.busy.contains(&rows)).then(action).flatten() {
+            let recorded = record(self.node.clone(), self.term, action);
+            self.busy.insert(rows);
+            self.tasks.spawn(async move {
+                recorded.await;
+                rows
+            });
+        }
+    }
+
+    /// Waits until the ledger has a command. It is `None` if none is under way.
+    pub async fn recorded(&mut self) -> Option<Rows> {
+        self.tasks.join_next().await?.ok().inspect(|rows| _ = self.busy.remove(rows))
+    }
+}

@@ -1,0 +1,46 @@
+//! What the gRPC service and the leader's task pass each other.
+
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use holdfast_bridge::gateway::PodSelection;
+use holdfast_statemachine::Name;
+use holdfast_statemachine::attachment::PutAgent;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
+
+/// The way to one agent's stream.
+pub type Responses = mpsc::Sender<Result<v1::SessionResponse, Status>>;
+
+/// An agent has opened a stream.
+pub struct Hello {
+    /// Who it says it is.
+    pub agent: PutAgent,
+    /// Its Pod, if its token names one.
+    pub pod_uid: Option<String>,
+    /// Whether it has said so just now, and not while this replica was waiting to lead.
+    pub is_fresh: bool,
+}
+
+/// What the gRPC service passes to the [`Term`](crate::Term). A question is answered with `None` until the leader
+/// knows enough.
+#[allow(missing_docs, reason = "the fields are named for what they are")]
+pub enum Event {
+    Opened {
+        hello: Hello,
+        stream: u64,
+        responses: Responses,
+    },
+    /// Without a report, the stream has ended.
+    Received {
+        node: Name,
+        stream: u64,
+        report: Option<Box<v1::NodeReport>>,
+    },
+    Describe(oneshot::Sender<Option<v1::DescribeResponse>>),
+    Explain {
+        pod: PodSelection,
+        destination: Option<IpAddr>,
+        answer: oneshot::Sender<Option<v1::PodEgress>>,
+    },
+}

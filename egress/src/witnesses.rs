@@ -1,0 +1,356 @@
+//! The leader's part in the witness protocol: it chooses the witnesses, and asks them before it takes a Node for lost.
+//!
+//! Any majority of a set can renew a lease. So the leader needs the word of a *blocking quorum*, which has a member of
+//! every majority. docs/rules/22-sessions.md has the argument. This has no clock, and does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use holdfast_api::gateway::derive_key;
+use holdfast_api::v1;
+use holdfast_statemachine::Name;
+use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
+
+use crate::lease::{Agent, Identity, millis, with_margin};
+use crate::options::LEASE_MAX;
+use crate::placements::Placements;
+
+/// A lone witness would keep its own addresses for ever if it failed.
+const MEMBERS_MIN: usize = 2;
+/// The least time between two changes of the sets, and between two roll calls that ask for the same.
+const CHANGE_PAUSE: Duration = Duration::from_secs(1);
+const CALL_PAUSE: Duration = Duration::from_millis(250);
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// What an agent has reported on its latest stream.
+#[derive(Debug)]
+struct Testimony {
+    identity: Identity,
+    is_open: bool,
+    /// It is `None` for an agent that knows no witnesses, and so vouches for nobody.
+    report: Option<v1::WitnessReport>,
+    /// Since when it has not vouched, and since when it has the generation of its report.
+    quiet_since: Instant,
+    generation_since: Instant,
+    /// When the last roll call was sent that it has answered, and the order and time of one that it has not.
+    answered: Option<Instant>,
+    called: Option<(u64, Instant)>,
+    has_config: bool,
+}
+
+#[derive(Debug)]
+pub struct WitnessSets {
+    cluster: u64,
+    /// All that may be in use, the oldest first.
+    sets: Vec<WitnessSet>,
+    proposed: Option<Vec<WitnessSet>>,
+    /// When `sets` last changed.
+    changed: Instant,
+    /// Whether this cluster has recorded them. If not, the ledger may be restored and lack sets and sessions.
+    are_own: bool,
+    /// Whether a Node that the ledger does not know of may renew a lease by them.
+    is_in_doubt: bool,
+    testimonies: HashMap<Name, Testimony>,
+    /// The latest identity under each name.
+    identities: HashMap<Name, Identity>,
+    /// Since when each member of each generation is known not to run.
+    gone: HashMap<(u64, Name), Instant>,
+    /// The latest time for which a roll call is needed.
+    needed: Option<Instant>,
+}
+
+impl WitnessSets {
+    pub fn new(cluster: u64, recorded: Option<&Witnesses>, now: Instant) -> WitnessSets {
+        let are_own = recorded.is_some_and(|it| it.cluster == cluster);
+        WitnessSets {
+            cluster,
+            sets: recorded.map(|it| it.sets.clone()).unwrap_or_default(),
+            proposed: None,
+            changed: now,
+            are_own,
+            is_in_doubt: recorded.is_some() && !are_own,
+            testimonies: HashMap::new(),
+            identities: HashMap::new(),
+            gone: HashMap::new(),
+            needed: None,
+        }
+    }
+
+    /// While this is so, no Node may be given an address.
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+
+    pub fn is_member(&self, node: &Name) -> bool {
+        self.sets.last().is_some_and(|set| set.members.iter().any(|it| it.node == *node))
+    }
+
+    /// An agent of this identity runs now, so an earlier boot of its machine does not.
+    pub fn note_identity(&mut self, node: &Name, identity: &Identity) {
+        self.identities.insert(node.clone(), identity.clone());
+    }
+
+    pub fn close(&mut self, node: &Name) {
+        self.testimonies.entry(node.clone()).and_modify(|it| it.is_open = false);
+    }
+
+    /// Takes the part of a heartbeat. `obeyed` is the last order that the agent had when it made the report.
+    pub fn hear(
+        &mut self,
+        node: &Name,
+        identity: &Identity,
+        mut report: Option<v1::WitnessReport>,
+        obeyed: u64,
+        now: Instant,
+    ) {
+        let sets = report.as_mut().map(|it| std::mem::take(&mut it.sets)).unwrap_or_default();
+        sets.iter().filter_map(from_message).for_each(|set| self.heed(set, now));
+        let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else {
+            // Another process counts its vouches anew.
+            let testimony = Testimony {
+                identity: identity.clone(),
+                is_open: true,
+                report,
+                quiet_since: now,
+                generation_since: now,
+                answered: None,
+                called: None,
+                has_config: false,
+            };
+            self.testimonies.insert(node.clone(), testimony);
+            return self.note_identity(node, identity);
+        };
+        let differs =
+            |field: fn(&v1::WitnessReport) -> u64| it.report.as_ref().map(field) != report.as_ref().map(field);
+        let (has_vouched, has_moved_on) = (differs(|it| it.vouches), differs(|it| it.generation));
+        it.quiet_since = if has_vouched { now } else { it.quiet_since };
+        it.generation_since = if has_moved_on { now } else { it.generation_since };
+        it.answered = it.called.take_if(|(number, _)| obeyed >= *number).map(|(_, at)| at).or(it.answered);
+        it.report = report;
+    }
+
+    /// A set that an agent has from before this cluster.
+    fn heed(&mut self, set: WitnessSet, now: Instant) {
+        let is_new = self.sets.iter().all(|it| it.generation != set.generation);
+        if is_new && !self.are_own && self.proposed.is_none() && self.sets.len() + 1 < Witnesses::SETS_MAX {
+            self.sets.push(set);
+            self.sets.sort_by_key(|it| it.generation);
+            (self.changed, self.is_in_doubt) = (now, true);
+        }
+    }
+
+    /// Notes which members are gone, and begins roll calls for the Nodes whose leases have ended by `overdue`.
+    /// Returns whether the doubt has ended.
+    pub fn review(&mut self, decided: &Placements, overdue: Option<Instant>, now: Instant) -> bool {
+        let is_gone = |member: &Witness| {
+            let has_rebooted = |it: &Identity| it.machine == member.machine && it.boot != member.boot;
+            let host = decided.nodes.get(&member.node);
+            self.identities.get(&member.node).is_some_and(has_rebooted)
+                || host.map_or(decided.is_adopted, |host| host.uid != member.node_uid || host.is_stopped)
+        };
+        let members = self.sets.iter().flat_map(|set| set.members.iter().map(|member| (set.generation, member)));
+        let gone = members.filter(|(_, it)| is_gone(it)).map(|(generation, it)| (generation, it.node.clone()));
+        self.gone = gone.map(|key| (key.clone(), self.gone.get(&key).copied().unwrap_or(now))).collect();
+        self.testimonies.retain(|node, it| it.is_open || decided.nodes.contains_key(node));
+        self.identities.retain(|node, _| decided.nodes.contains_key(node));
+        let is_cleared = self.is_in_doubt && self.have_cleared(self.changed, now);
+        self.is_in_doubt &= !is_cleared;
+        self.needed = overdue.or(self.is_in_doubt.then_some(self.changed)).map(|it| it.max(self.changed));
+        is_cleared
+    }
+
+    /// Whether there was a moment from `since` on at which no lease ran that witnesses had renewed.
+    pub fn have_cleared(&self, since: Instant, now: Instant) -> bool {
+        let since = since.max(self.changed);
+        let spans = |set: &WitnessSet| set.members.iter().filter_map(|it| self.quiet_span(set, it, now)).collect();
+        let spans: Vec<Vec<_>> = self.sets.iter().map(spans).collect();
+        let is_clear = |moment: Instant| {
+            let quiet = |spans: &Vec<RangeInclusive<Instant>>| spans.iter().filter(|it| it.contains(&moment)).count();
+            self.sets.iter().zip(&spans).all(|(set, spans)| quiet(spans) >= blocking_quorum(set))
+        };
+        spans.iter().flatten().map(|span| since.max(*span.start())).chain([since]).any(is_clear)
+    }
+
+    /// The moments at which no lease ran that this member had vouched for.
+    fn quiet_span(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<RangeInclusive<Instant>> {
+        match self.source(set, member)? {
+            Source::Agent(it) => Some(it.quiet_since + longest_lease(set)..=it.answered?),
+            Source::Gone(since) => Some(since + longest_lease(set)..=now),
+        }
+    }
+
+    /// An agent that still reports outweighs an operator's word that its Node is gone.
+    fn source(&self, set: &WitnessSet, member: &Witness) -> Option<Source<'_>> {
+        let testimony = self.testimonies.get(&member.node).filter(|it| it.identity.boot == member.boot);
+        let gone = self.gone.get(&(set.generation, member.node.clone()));
+        let gone = gone.filter(|_| testimony.is_none_or(|it| !it.is_open));
+        gone.copied().map(Source::Gone).or(testimony.map(Source::Agent))
+    }
+
+    /// Whether no majority of a set has been able to vouch for longer than a lease, or ever will be.
+    fn is_retired(&self, set: &WitnessSet, now: Instant) -> bool {
+        let left = set.members.iter().filter_map(|member| match self.source(set, member)? {
+            Source::Agent(it) => {
+                it.report.as_ref().is_none_or(|it| it.generation > set.generation).then_some(it.generation_since)
+            }
+            Source::Gone(since) => Some(since),
+        });
+        left.filter(|since| now >= *since + longest_lease(set)).count() >= blocking_quorum(set)
+    }
+
+    /// The row that the ledger should have instead. It must be [`recorded`](WitnessSets::recorded) before the next.
+    ///
+    /// `blank` has the lease, a new key, and the wall-clock time as a generation that is above those of lost sets.
+    pub fn propose(
+        &mut self,
+        agents: &BTreeMap<Name, Agent>,
+        decided: &Placements,
+        isolated: &BTreeSet<Name>,
+        blank: WitnessSet,
+        now: Instant,
+    ) -> Option<Witnesses> {
+        if self.proposed.is_some() || self.is_in_doubt || now < self.changed + CHANGE_PAUSE {
+            return None;
+        }
+        let (current, earlier) = self.sets.split_last().map_or((None, &[][..]), |(last, rest)| (Some(last), rest));
+        let mut sets: Vec<_> =
+            earlier.iter().filter(|set| !self.is_retired(set, now)).chain(current).cloned().collect();
+        let members = self.choose(agents, decided, isolated);
+        let fits = |it: &WitnessSet| self.are_own && it.members == members && it.lease == blank.lease;
+        if !current.map_or(members.is_empty(), fits) && sets.len() < Witnesses::SETS_MAX {
+            let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
+            sets.push(WitnessSet { generation, members, ..blank });
+        }
+        self.proposed = Some(sets).filter(|sets| *sets != self.sets);
+        Some(Witnesses { cluster: self.cluster, sets: self.proposed.clone()? })
+    }
+
+    pub fn recorded(&mut self, now: Instant) {
+        if let Some(sets) = self.proposed.take() {
+            (self.sets, self.are_own, self.changed) = (sets, true, now);
+            self.testimonies.values_mut().for_each(|it| it.has_config = false);
+        }
+    }
+
+    /// The present members that still serve, and others from the zones that have the fewest.
+    fn choose(&self, agents: &BTreeMap<Name, Agent>, decided: &Placements, isolated: &BTreeSet<Name>) -> Vec<Witness> {
+        let is_candidate = |it: &Testimony| it.report.as_ref().is_some_and(|report| report.is_candidate);
+        let serves = |it: &Witness| {
+            let runs = |agent: &Agent| agent.carries() && agent.wanted.as_ref().is_some_and(|own| own.boot == it.boot);
+            agents.get(&it.node).is_some_and(runs)
+                && self.testimonies.get(&it.node).is_none_or(is_candidate)
+                && decided.nodes.get(&it.node).is_some_and(|host| host.uid == it.node_uid && !host.is_stopped)
+                && !isolated.contains(&it.node)
+        };
+        let present = self.sets.last().into_iter().flat_map(|set| &set.members);
+        let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();
+        let zone = |it: &Witness| decided.nodes.get(&it.node).and_then(|host| host.labels.get(ZONE));
+        while members.len() < WitnessSet::MEMBERS_MAX {
+            let open =
+                self.testimonies.iter().filter(|(node, it)| it.is_open && members.iter().all(|it| it.node != **node));
+            let others = open.filter_map(|(node, it)| {
+                let Identity { machine, boot } = it.identity.clone();
+                Some(Witness { node: node.clone(), node_uid: decided.nodes.get(node)?.uid.clone(), machine, boot })
+            });
+            let rank = |it: &Witness| (members.iter().filter(|other| zone(other) == zone(it)).count(), it.node.clone());
+            let Some(next) = others.filter(serves).min_by_key(rank) else { break };
+            members.push(next);
+        }
+        if members.len() < MEMBERS_MIN { Vec::new() } else { members }
+    }
+
+    /// The members for which there is a roll call to send.
+    pub fn to_call(&self, now: Instant) -> impl Iterator<Item = &Name> {
+        let members = self.sets.iter().flat_map(|set| &set.members).map(|it| &it.node);
+        members.filter(move |node| self.is_to_call(node, now))
+    }
+
+    fn is_to_call(&self, node: &Name, now: Instant) -> bool {
+        self.needed.zip(self.testimonies.get(node)).is_some_and(|(needed, it)| {
+            let is_stale = it.answered.is_none_or(|at| at < needed || now >= at + CALL_PAUSE);
+            let is_member = || self.sets.iter().flat_map(|set| &set.members).any(|it| it.node == *node);
+            it.is_open && it.called.is_none() && is_stale && is_member()
+        })
+    }
+
+    pub fn has_unsent(&self, node: &Name, now: Instant) -> bool {
+        let lacks_config = |it: &Testimony| it.is_open && it.report.is_some() && !it.has_config;
+        (self.are_own && self.testimonies.get(node).is_some_and(lacks_config)) || self.is_to_call(node, now)
+    }
+
+    /// Puts into an order what the agent has not heard yet.
+    pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder, now: Instant) {
+        order.report_now = self.is_to_call(node, now);
+        let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else { return };
+        it.called = it.called.or(order.report_now.then_some((order.number, now)));
+        if let Some(current) = self.sets.last().filter(|_| self.are_own && it.report.is_some())
+            && !std::mem::replace(&mut it.has_config, true)
+        {
+            let key_of = |member: &Witness| derive_key(&current.key, &member.node);
+            let own = current.members.iter().find(|member| member.node == *node && member.boot == it.identity.boot);
+            order.witnesses = Some(v1::WitnessConfig {
+                sets: self.sets.iter().map(to_message).collect(),
+                keys: current.members.iter().map(|it| (it.node.to_string(), derive_key(&key_of(it), node))).collect(),
+                own_key: own.map(key_of).unwrap_or_default(),
+            });
+        }
+    }
+
+    /// What an operator can do while a lease cannot be cleared.
+    pub fn remedy(&self) -> String {
+        let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
+        let is_silent = |source: Option<Source>| {
+            source.is_none_or(|it| matches!(it, Source::Agent(it) if !it.is_open || it.called.is_some()))
+        };
+        let silent: BTreeSet<_> =
+            members.filter(|(set, it)| is_silent(self.source(set, it))).map(|(_, it)| &*it.node).collect();
+        if silent.is_empty() {
+            return "the witnesses have vouched for a lease just now".to_owned();
+        }
+        let silent = Vec::from_iter(silent).join(", ");
+        format!("too few witnesses answer: if {silent} will not come back, switch off and `holdfast node fence` each")
+    }
+}
+
+/// By what the leader knows of a member.
+enum Source<'a> {
+    Agent(&'a Testimony),
+    Gone(Instant),
+}
+
+/// How many members have one of every majority among them.
+fn blocking_quorum(set: &WitnessSet) -> usize {
+    set.members.len().div_ceil(2)
+}
+
+fn longest_lease(set: &WitnessSet) -> Duration {
+    with_margin(Duration::from_millis(set.lease))
+}
+
+fn to_message(set: &WitnessSet) -> v1::WitnessSet {
+    let member = |it: &Witness| v1::witness_set::Member {
+        node: it.node.to_string(),
+        node_uid: it.node_uid.to_string(),
+        machine: it.machine.to_string(),
+        boot: it.boot.to_string(),
+    };
+    v1::WitnessSet {
+        generation: set.generation,
+        lease_ms: set.lease,
+        members: set.members.iter().map(member).collect(),
+    }
+}
+
+/// `None` for a set that no leader can have made. Its key is not needed, because it never becomes current.
+fn from_message(set: &v1::WitnessSet) -> Option<WitnessSet> {
+    let member = |it: &v1::witness_set::Member| {
+        let [node, node_uid, machine, boot] =
+            [&it.node, &it.node_uid, &it.machine, &it.boot].map(|it| Name::from(it.as_str()));
+        let fits = (1..=253).contains(&node.len()) && [&node_uid, &machine, &boot].iter().all(|it| it.len() <= 512);
+        fits.then_some(Witness { node, node_uid, machine, boot })
+    };
+    let members: Vec<_> = set.members.iter().map(member).collect::<Option<_>>()?;
+    let fits = members.len() <= WitnessSet::MEMBERS_MAX && set.lease_ms <= millis(LEASE_MAX);
+    fits.then_some(WitnessSet { generation: set.generation, lease: set.lease_ms, key: [0; 32], members })
+}

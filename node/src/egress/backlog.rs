@@ -1,0 +1,108 @@
+//! Rate-limits the transactions that come from Pod churn.
+//!
+//! iptables-nft starts a dump again after any nftables transaction, and kube-proxy's dump takes a second in a large
+//! cluster. So the arrivals and departures of Pods leave it regular gaps. Everything else is applied at once.
+
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+
+use super::desired_state::{DesiredState, by_address};
+
+/// Transactions may follow each other closely for this long. Then comes a gap.
+const BURST: Duration = Duration::from_secs(5);
+const GAP: Duration = Duration::from_secs(3);
+/// How long unknown sources are still held back after the last awaited Pod. The next one then costs no transaction.
+const LINGER: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct Backlog {
+    orders: Vec<v1::NodeOrder>,
+    is_urgent: bool,
+    awaits_pods: bool,
+    lingers_until: Option<Instant>,
+    /// The first and the last transaction since the last gap.
+    burst: Option<(Instant, Instant)>,
+}
+
+impl Backlog {
+    pub fn push(&mut self, order: v1::NodeOrder, desired: &DesiredState, now: Instant) {
+        if let Some(awaits) = order.awaits_pods
+            && std::mem::replace(&mut self.awaits_pods, awaits)
+        {
+            self.lingers_until = Some(now + LINGER);
+        }
+        let path = |it: &v1::PodRoute| (it.selected, it.source.clone(), it.egress_node.clone(), it.realised);
+        let has_changed = |(pod, route)| desired.routes.get(&pod).is_some_and(|it| path(it) != path(route));
+        self.is_urgent |= by_address(&order.routes, |it| &it.address).any(has_changed)
+            || order.assignments.is_some()
+            || order.topology.is_some()
+            || order.all_routes
+            || !order.hand_overs.is_empty()
+            || (self.awaits_pods && !desired.awaits_pods);
+        self.orders.push(order);
+    }
+
+    /// When [`Backlog::apply`] is to be called.
+    pub fn due(&self, desired: &DesiredState, now: Instant) -> Option<Instant> {
+        let hold_ends = self.lingers_until.filter(|_| desired.awaits_pods && !self.awaits_pods);
+        let wanted = if self.orders.is_empty() { hold_ends?.max(now) } else { now };
+        match self.burst {
+            Some((first, last)) if !self.is_urgent && wanted >= first + BURST => Some(wanted.max(last + GAP)),
+            _ => Some(wanted),
+        }
+    }
+
+    pub fn apply(&mut self, desired: &mut DesiredState, now: Instant) {
+        self.orders.drain(..).for_each(|order| desired.add(order));
+        desired.awaits_pods = self.awaits_pods || self.lingers_until.is_some_and(|until| now < until);
+        self.is_urgent = false;
+    }
+
+    pub fn note_transaction(&mut self, now: Instant) {
+        let first = self.burst.filter(|(_, last)| now < *last + GAP).map_or(now, |(first, _)| first);
+        self.burst = Some((first, now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Pushes an order at every tenth of a second. Returns the tenths at which orders were applied.
+    fn applied(tenths: u32, order: impl Fn(u32) -> Option<v1::NodeOrder>) -> Vec<(u32, bool)> {
+        let (start, mut backlog, mut desired) = (Instant::now(), Backlog::default(), DesiredState::default());
+        let mut times = Vec::new();
+        for tenth in 0..tenths {
+            let now = start + Duration::from_millis(100) * tenth;
+            order(tenth).into_iter().for_each(|order| backlog.push(order, &desired, now));
+            if backlog.due(&desired, now).is_some_and(|due| due <= now) {
+                backlog.apply(&mut desired, now);
+                backlog.note_transaction(now);
+                times.push((tenth, desired.awaits_pods));
+            }
+        }
+        times
+    }
+
+    fn route(pod: u32, selected: bool) -> v1::NodeOrder {
+        let route = v1::PodRoute { address: format!("10.0.0.{pod}"), selected, ..Default::default() };
+        v1::NodeOrder { routes: vec![route], ..Default::default() }
+    }
+
+    #[test]
+    fn churn_leaves_gaps_and_a_change_of_selection_waits_for_none() {
+        let times = |order: &dyn Fn(u32) -> v1::NodeOrder| {
+            applied(140, |tenth| Some(order(tenth))).into_iter().map(|(tenth, _)| tenth).collect::<Vec<_>>()
+        };
+        assert_eq!(times(&|tenth| route(tenth, false)), (0..50).chain(79..129).collect::<Vec<_>>());
+        let with_change = times(&|tenth| if tenth == 60 { route(0, true) } else { route(tenth, false) });
+        assert_eq!(with_change, (0..50).chain([60]).chain(90..140).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_hold_begins_at_once_and_lingers() {
+        let order = |tenth| (tenth < 2).then(|| v1::NodeOrder { awaits_pods: Some(tenth == 0), ..Default::default() });
+        assert_eq!(applied(200, order), [(0, true), (1, true), (101, false)]);
+    }
+}

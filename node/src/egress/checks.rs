@@ -1,0 +1,114 @@
+//! Checks the settings of the Node that Egress traffic depends on. The agent reports them, and changes none.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use ipnet::IpNet;
+
+use super::desired_state::Pool;
+use super::plan::{Plan, Verdict};
+use super::routing::link_for;
+use crate::netlink::ip::Family;
+use crate::netlink::tunnel;
+
+const RPFILTER: &str = "firewalld's strict IPv6 rpfilter drops what comes from the tunnel: set IPv6_rpfilter=loose";
+
+/// What the checks need besides the plan.
+pub struct Settings<'a> {
+    /// Reads a setting below `/proc/sys/net`.
+    pub sysctl: &'a dyn Fn(&str) -> Option<u32>,
+    pub has_strict_firewalld: bool,
+    /// The gateways of pools that do not answer probes.
+    pub silent_gateways: &'a [String],
+}
+
+pub fn sysctl(name: &str) -> Option<u32> {
+    std::fs::read_to_string(format!("/proc/sys/net/{name}")).ok()?.trim().parse().ok()
+}
+
+impl Plan<'_> {
+    pub fn health(&self, node: &str, settings: &Settings) -> v1::NodeHealth {
+        let unserved = self.orders.named_pools.iter().filter_map(|pool| {
+            let why = pool.addresses.iter().find_map(|address| self.check_address(*address, pool, settings).err())?;
+            Some((pool.name.clone(), why))
+        });
+        let [ipv4_fault, ipv6_fault] = Family::BOTH.map(|family| {
+            let pods = self.local_pods().filter(|(address, pod)| pod.route.selected && Family::of(*address) == family);
+            let uses_tunnel = pods.map(|(_, pod)| pod.verdict == Verdict::Tunnel).max();
+            uses_tunnel.and_then(|it| check_family(family, it, settings).err()).unwrap_or_default()
+        });
+        let mut listed = self.orders.nodes.get(node).into_iter().flatten();
+        let taken = listed.find(|address| self.network.ours().any(|it| it.network.addr() == **address));
+        let warning = taken.map(|it| {
+            format!("the kubelet has taken the Egress IP {it} for an address of the Node: give it --node-ip")
+        });
+        let bridged = self.local_pods().filter(|(address, pod)| pod.route.selected && self.is_bridged(*address));
+        v1::NodeHealth {
+            unserved_pools: unserved.collect(),
+            ipv4_fault,
+            ipv6_fault,
+            warnings: warning.into_iter().collect(),
+            except: self.options.except.iter().map(IpNet::to_string).collect(),
+            bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
+            bridged_lans: self.lans.iter().map(IpNet::to_string).collect(),
+            keeps_source_ports: self.options.keeps_source_ports,
+            ..v1::NodeHealth::default()
+        }
+    }
+
+    /// The gateways of pools in whose subnet the Node has no address, each with its interface. Only their answer shows
+    /// that the interface is on that network.
+    pub fn gateways_to_probe(&self) -> BTreeSet<(IpAddr, String)> {
+        let probed = self.orders.named_pools.iter().filter_map(|pool| {
+            let gateway =
+                pool.gateway.filter(|it| !self.network.theirs().any(|own| own.network.contains(&it.addr())))?;
+            let link = link_for(self.network, self.options, *pool.addresses.first()?, Some(gateway)).ok()?;
+            Some((gateway.addr(), self.network.links.get(&link)?.name.clone()))
+        });
+        probed.collect()
+    }
+
+    fn check_address(&self, address: IpAddr, pool: &Pool, settings: &Settings) -> Result<(), String> {
+        let link = link_for(self.network, self.options, address, pool.gateway)?;
+        let Some(name) = self.network.links.get(&link).map(|it| &it.name) else { return Ok(()) };
+        let family = Family::of(address);
+        let of_link = |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", directory(family)));
+        if !self.network.has_carrier(link) {
+            return Err(format!("the interface {name} has no carrier"));
+        }
+        if let Some(gateway) = pool.gateway.filter(|it| settings.silent_gateways.contains(&it.addr().to_string())) {
+            return Err(format!("the gateway {} does not answer on {name}", gateway.addr()));
+        }
+        check_family(family, true, settings)?;
+        let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.everything());
+        let is_second = defaults.map(|route| route.link != link).min() == Some(true);
+        match family {
+            Family::V4 if of_link(name, "forwarding") == Some(0) => {
+                Err(format!("forwarding is off on {name}: set net.ipv4.conf.{name}.forwarding=1"))
+            }
+            Family::V4 if is_second && of_link(name, "rp_filter").max(of_link("all", "rp_filter")) == Some(1) => {
+                Err(format!(
+                    "{name} has no default route, so its strict rp_filter drops replies: set net.ipv4.conf.{name}.rp_filter=2"
+                ))
+            }
+            Family::V6 if of_link(name, "disable_ipv6") == Some(1) => Err(format!("IPv6 is disabled on {name}")),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn directory(family: Family) -> &'static str {
+    family.pick("ipv4", "ipv6")
+}
+
+fn check_family(family: Family, uses_tunnel: bool, settings: &Settings) -> Result<(), String> {
+    // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
+    let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
+    let names = ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", directory(family)));
+    match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
+        Some(name) => Err(format!("forwarding is off: set net.{}=1", name.replace('/', "."))),
+        None if uses_tunnel && family == Family::V6 && settings.has_strict_firewalld => Err(RPFILTER.to_owned()),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,126 @@
+//! The Egress IPs that this Node takes or hosts, and their presence on its interfaces.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_announce::Lan;
+use tracing::debug;
+
+use super::announce::{Claim, Phase};
+use super::desired_state::DesiredState;
+use super::fence::Epochs;
+use super::routing::Exit;
+use crate::netlink::network::Network;
+use crate::netlink::routing;
+use crate::netlink::socket::Netlink;
+
+/// An address stays on its interface for at least this long after the longest lease, and at most twice as long.
+const LINGER: u32 = 30;
+
+pub struct Claims {
+    pub all: BTreeMap<IpAddr, Claim>,
+    /// The addresses that a predecessor has left, each with its link.
+    inherited: BTreeSet<(IpAddr, u32)>,
+    /// The least time that an address has left on its interface, in seconds.
+    lifetime: u32,
+}
+
+impl Claims {
+    pub fn inherit(carried: &Epochs, network: &Network, restart_lease: Duration) -> Claims {
+        let installed = carried.iter().filter(|(it, _)| network.addresses.iter().any(|own| own.network.addr() == **it));
+        Claims {
+            all: installed.map(|(it, epoch)| (*it, Claim::new(*epoch, Claim::CARRIED, Instant::now()))).collect(),
+            inherited: network.ours().map(|it| (it.network.addr(), it.link)).collect(),
+            lifetime: u32::try_from(restart_lease.as_secs()).unwrap_or(0) + LINGER,
+        }
+    }
+
+    /// Those of the predecessor's addresses that are still claimed, each with its link.
+    pub fn inherited(&self) -> BTreeSet<(IpAddr, u32)> {
+        self.inherited.iter().copied().filter(|(address, _)| self.all.contains_key(address)).collect()
+    }
+
+    /// Ends the claims that are no longer assigned. Returns the addresses whose connections are to be handed over.
+    pub fn release(&mut self, orders: &DesiredState) -> BTreeSet<IpAddr> {
+        let has_ended = |address: &IpAddr, claim: &mut Claim| {
+            orders.has_assignments && orders.assignments.get(address).is_none_or(|it| it.epoch != claim.epoch)
+        };
+        // A static address stays on its Node.
+        let ended = self.all.extract_if(.., has_ended).filter(|(_, claim)| claim.is_carried() && claim.epoch != 0);
+        ended.map(|(address, _)| address).collect()
+    }
+
+    /// Begins a claim for each new address. Returns the exits of those that may be installed.
+    pub fn claim(
+        &mut self,
+        orders: &DesiredState,
+        network: &Network,
+        exits: BTreeMap<IpAddr, Result<Exit, String>>,
+    ) -> BTreeMap<IpAddr, Exit> {
+        let (now, mut clear) = (Instant::now(), BTreeMap::new());
+        for (address, exit) in exits {
+            let epoch = orders.assignments[&address].epoch;
+            // A Node that hands an address over has answered for it until a moment ago, and so nobody else has taken it.
+            let phase = if orders.hand_overs.contains_key(&address) { Phase::Clear } else { Claim::PROBING };
+            let claim = self.all.entry(address).or_insert_with(|| Claim::new(epoch, phase, now));
+            let link = exit.as_ref().ok().and_then(|exit| network.links.get(&exit.link));
+            claim.interface = link.filter(|_| epoch != 0).map(|link| link.name.clone());
+            match exit {
+                Err(why) => claim.obstruct(why, now),
+                Ok(exit) => {
+                    if epoch == 0 && !claim.is_carried() {
+                        claim.phase = Phase::Clear;
+                    }
+                    clear.extend(claim.may_be_installed().then_some((address, exit)));
+                }
+            }
+        }
+        clear
+    }
+
+    /// Makes the agent's addresses equal to these. Returns whether any was added or removed.
+    ///
+    /// The lifetimes only clean up after an agent that does not come back.
+    pub fn install(
+        &mut self,
+        netlink: &Netlink,
+        network: &Network,
+        wanted: &BTreeSet<(IpAddr, u32)>,
+    ) -> io::Result<bool> {
+        let present: BTreeMap<_, _> =
+            network.ours().map(|it| ((it.network.addr(), it.link), it.seconds_left)).collect();
+        for (address, link) in present.keys().filter(|it| !wanted.contains(it)) {
+            routing::remove_address(netlink, *link, *address)?;
+        }
+        for key @ &(address, link) in
+            wanted.iter().filter(|it| present.get(it).is_none_or(|left| *left < self.lifetime))
+        {
+            let result = routing::put_address(netlink, link, address, self.lifetime + LINGER);
+            match (result, self.all.get_mut(&address)) {
+                (Err(error), Some(claim)) => claim.obstruct(error.to_string(), Instant::now()),
+                (Ok(()), Some(claim)) if claim.is_carried() && !present.contains_key(key) => claim.announce(),
+                _ => {}
+            }
+        }
+        Ok(!present.keys().eq(wanted))
+    }
+
+    /// Sends the probes and announcements that are due. Returns whether a claim has become clear.
+    pub fn send_frames(&mut self, lan: &Lan, now: Instant, which: fn(&Claim) -> bool) -> bool {
+        let (mut frames, mut has_cleared) = (Vec::new(), false);
+        for (address, claim) in self.all.iter_mut().filter(|(_, claim)| claim.phase != Phase::Clear && which(claim)) {
+            let frame = claim.advance(now);
+            has_cleared |= claim.phase == Phase::Clear;
+            frames.extend(claim.interface.as_deref().zip(frame).map(|(interface, frame)| (interface, frame, *address)));
+        }
+        if !frames.is_empty()
+            && let Err(error) = lan.send(frames)
+        {
+            // This is also how the fence says no.
+            debug!(%error, "a frame was not sent");
+        }
+        has_cleared
+    }
+}

@@ -1,0 +1,97 @@
+//! Arms and grants leases by command frames, and reads back what the kernel has made of each.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, Instant};
+
+use super::rules::{Command, SLOTS, Secret, TABLE};
+use crate::netlink::frames::FrameSocket;
+use crate::netlink::nft;
+use crate::netlink::socket::Netlink;
+
+/// The kernel rounds a timeout up to its next tick.
+const TICK: Duration = Duration::from_millis(20);
+
+/// One arming of a slot.
+#[derive(Clone, Copy)]
+struct Arming {
+    /// Names it in heartbeats. Keys ascend.
+    key: u32,
+    at: Instant,
+    length: Duration,
+    is_for_restart: bool,
+}
+
+pub struct Leases {
+    socket: FrameSocket,
+    netlink: Netlink,
+    /// By slot. A slot that is armed again forgets its key, so a grant matches only its own arming.
+    armings: BTreeMap<u32, Arming>,
+    last_key: u32,
+    /// The slots that have a grant, and about when the last of them expires.
+    granted: Vec<u32>,
+    end: Option<Instant>,
+}
+
+impl Leases {
+    pub fn open() -> io::Result<Leases> {
+        let (socket, netlink) = (FrameSocket::open("lo")?, Netlink::netfilter()?);
+        let mut leases = Leases { socket, netlink, armings: BTreeMap::new(), last_key: 0, granted: vec![], end: None };
+        leases.read().map(|_| leases)
+    }
+
+    /// About when the lease in force expires. Nothing is safe by this time: the kernel's timer alone counts.
+    pub fn end(&self) -> Option<Instant> {
+        self.end
+    }
+
+    /// Starts the timer of a lease that lets nothing through yet, and returns its key.
+    pub fn arm(&mut self, secret: &Secret, length: Duration, is_for_restart: bool) -> io::Result<u32> {
+        // A burst of reports shares an arming, or it would use up the slots before the first answer comes.
+        let is_recent = |it: &&Arming| it.at.elapsed() < length / 12;
+        let mut same = self.armings.values().filter(|it| (it.length, it.is_for_restart) == (length, is_for_restart));
+        if let Some(recent) = same.find(is_recent) {
+            return Ok(recent.key);
+        }
+        let age = |slot: &u32| self.armings.get(slot).map(|it| (it.is_for_restart, it.key));
+        let slot = SLOTS.filter(|slot| !self.granted.contains(slot)).min_by_key(age).unwrap_or_default();
+        let (at, command) = (Instant::now(), if is_for_restart { Command::ArmForRestart } else { Command::Arm });
+        self.armings.remove(&slot);
+        self.socket.send([0; 6], &command.frame(secret, slot))?;
+        if self.read()?.get(&slot).is_none_or(|left| *left > length + TICK) || self.granted.contains(&slot) {
+            return Err(io::Error::other("the kernel has not armed the lease"));
+        }
+        self.last_key = self.last_key.wrapping_add(1).max(1);
+        self.armings.insert(slot, Arming { key: self.last_key, at, length, is_for_restart });
+        Ok(self.last_key)
+    }
+
+    /// Sends `Grant` or `Extend` for an arming. Returns whether that lease or a later one is now the only one.
+    pub fn grant(&mut self, secret: &Secret, command: Command, key: u32) -> io::Result<bool> {
+        let Some((&slot, &arming)) = self.armings.iter().find(|(_, it)| it.key == key) else { return Ok(false) };
+        // A late answer must not shorten the lease.
+        let is_later = |it: &Arming| it.length == arming.length && it.at > arming.at;
+        if matches!(self.granted[..], [only] if self.armings.get(&only).is_some_and(is_later)) {
+            return Ok(true);
+        }
+        self.socket.send([0; 6], &command.frame(secret, slot))?;
+        self.read()?;
+        Ok(self.granted == [slot])
+    }
+
+    /// The timers may be gone, because the rules were written again.
+    pub fn forget_armings(&mut self) -> io::Result<()> {
+        self.armings.clear();
+        self.read().map(drop)
+    }
+
+    /// Returns what is left of each timer.
+    fn read(&mut self) -> io::Result<BTreeMap<u32, Duration>> {
+        let now = Instant::now();
+        let armed = nft::look_up(&self.netlink, TABLE, "armed", SLOTS)?;
+        self.granted = nft::look_up(&self.netlink, TABLE, "granted", SLOTS)?.into_keys().collect();
+        let end = self.granted.iter().filter_map(|slot| now.checked_add(*armed.get(slot)?)).max();
+        self.end = end.or(self.end.map(|end| end.min(now)));
+        Ok(armed)
+    }
+}

@@ -1,0 +1,153 @@
+//! The fence: the kernel drops every frame from an Egress address, unless the Node carries it under a live lease.
+//!
+//! A lease is *armed* before its heartbeat is sent, which starts its timer in the kernel, and the answer only *grants*
+//! it. So nothing that happens to the agent lengthens a lease (docs/rules/22-sessions.md).
+//!
+//! The table has two writers. The session alone says what is let through, by [`Fence`]. The data plane says what is
+//! looked at, by [`checks`].
+
+mod leases;
+mod rules;
+mod writer;
+
+use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
+use std::time::Instant;
+use std::{io, thread};
+
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+#[cfg(test)]
+pub use self::rules::grants;
+pub use self::rules::{Epochs, Lengths, TABLE, checks, closed, is_of_grants};
+pub use self::writer::Written;
+
+use self::leases::Leases;
+use self::rules::{Command, INHERITED};
+use self::writer::{Wanted, Writer};
+use super::state::State;
+use crate::netlink::nft::{Present, Value};
+use crate::netlink::socket::Netlink;
+
+pub struct Fence {
+    leases: Leases,
+    writer: Sender<Option<Wanted>>,
+    wanted: Wanted,
+    written: Option<Written>,
+    /// All that the kernel has in `carried`, or may yet get by a transaction that is under way.
+    open: Epochs,
+}
+
+impl Fence {
+    /// Reads what a predecessor has left, and changes nothing. The results are for [`Fence::note_written`].
+    pub fn open(state: Arc<State>) -> io::Result<(Fence, UnboundedReceiver<io::Result<Written>>)> {
+        let netlink = Netlink::netfilter()?;
+        let present = Present::read(&netlink, TABLE)?;
+        let epoch = |value: &Value| match value {
+            Value::Comment(text) => text.strip_prefix("epoch ")?.parse().ok(),
+            _ => None,
+        };
+        let open: Epochs =
+            present.addresses("carried").map(|(address, it)| (address, epoch(it).unwrap_or(0))).collect();
+        let keeps_inherited = present.has_set(INHERITED);
+        let wanted = Wanted { serial: 0, carried: open.clone(), lengths: None, keeps_inherited };
+        let ((writer, requests), (results, written)) = (channel(), unbounded_channel());
+        thread::Builder::new()
+            .name("fence".to_owned())
+            .spawn(move || Writer { netlink, state, results }.run(&requests))?;
+        Ok((Fence { leases: Leases::open()?, writer, wanted, written: None, open }, written))
+    }
+
+    /// Makes the writer compare the kernel with what is wanted, whenever it is called.
+    pub fn checker(&self) -> impl Fn() + Clone + Send + use<> {
+        let writer = self.writer.clone();
+        move || drop(writer.send(None))
+    }
+
+    /// All that it may let through.
+    pub fn carried(&self) -> &Epochs {
+        &self.open
+    }
+
+    /// Whether the lease in force is that of a release which renewed by transactions, and knew no witnesses.
+    pub fn is_inherited(&self) -> bool {
+        self.wanted.keeps_inherited
+    }
+
+    pub fn lease_end(&self) -> Option<Instant> {
+        self.leases.end().filter(|_| !self.is_inherited())
+    }
+
+    pub fn lengths(&self) -> Option<Lengths> {
+        self.wanted.lengths
+    }
+
+    pub fn set_lengths(&mut self, lengths: Lengths) {
+        if self.wanted.lengths.replace(lengths) != Some(lengths) {
+            self.write();
+        }
+    }
+
+    pub fn set_carried(&mut self, carried: Epochs) {
+        if self.wanted.carried != carried {
+            self.open.extend(&carried);
+            self.wanted.carried = carried;
+            self.write();
+        }
+    }
+
+    /// Returns whether the rules are new, so that a lease is needed at once.
+    pub fn note_written(&mut self, written: Written) -> io::Result<bool> {
+        let is_new = self.written.as_ref().is_none_or(|it| it.secret != written.secret);
+        self.written = Some(written);
+        if self.is_written() {
+            self.open.clone_from(&self.wanted.carried);
+        }
+        if is_new { self.leases.forget_armings().map(|()| true) } else { Ok(false) }
+    }
+
+    /// Whether every change so far is committed.
+    pub fn is_written(&self) -> bool {
+        self.written.as_ref().is_some_and(|it| it.serial == self.wanted.serial)
+    }
+
+    /// Whether every removal so far is committed. Before that, a new lease would cover an address that the Node has lost.
+    pub fn may_grant(&self) -> bool {
+        self.open.len() == self.wanted.carried.len()
+    }
+
+    /// Starts the timer of a lease, and returns its key. It is `None` until the kernel has rules for these lengths.
+    pub fn arm(&mut self, is_for_restart: bool) -> io::Result<Option<u32>> {
+        let written = self.written.as_ref().filter(|it| Some(it.lengths) == self.wanted.lengths);
+        let Some(Written { lengths, secret, .. }) = written else { return Ok(None) };
+        self.leases.arm(secret, if is_for_restart { lengths.restart } else { lengths.usual }, is_for_restart).map(Some)
+    }
+
+    /// Puts an armed lease in force, and revokes all others. Returns whether the kernel has done so.
+    pub fn grant(&mut self, key: u32) -> io::Result<bool> {
+        let is_granted = self.command(Command::Grant, key)?;
+        if is_granted && std::mem::take(&mut self.wanted.keeps_inherited) {
+            self.write();
+        }
+        Ok(is_granted)
+    }
+
+    /// The same without a leader. The kernel refuses this once the lease has lapsed, because then another Node may have
+    /// got the addresses.
+    pub fn extend(&mut self, key: u32) -> io::Result<bool> {
+        self.command(Command::Extend, key)
+    }
+
+    fn command(&mut self, command: Command, key: u32) -> io::Result<bool> {
+        match &self.written {
+            Some(written) if self.may_grant() => self.leases.grant(&written.secret, command, key),
+            _ => Ok(false),
+        }
+    }
+
+    fn write(&mut self) {
+        self.wanted.serial += 1;
+        // The session notices a writer that has ended.
+        drop(self.writer.send(Some(self.wanted.clone())));
+    }
+}

@@ -1,0 +1,138 @@
+//! The table `netdev holdfast-fence`.
+//!
+//! A lease lives in one of a few *slots*. The slot's element in `armed` is its timer, and its element in `granted` lets
+//! it count. Rules on the loopback link change both when they see a command frame, so no transaction renews a lease.
+//!
+//! The names `carried` and `lease`, and the epochs in comments, are shared with the release that renewed by transactions.
+//! Its agent revokes our leases by replacing the rules of `lease`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+use netlink_packet_netfilter::NetfilterProtoFamily;
+use netlink_packet_netfilter::nftables::MetaKey;
+
+use crate::netlink::frames::ETHER_TYPE;
+use crate::netlink::ip::{Family, Networks};
+use crate::netlink::nft::Field::{self, Constant};
+use crate::netlink::nft::{Hook, Rule, SetKind, Table, TableId, Value};
+
+pub const TABLE: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast-fence");
+/// One slot is in force, one may hold the restart lease, and the others wait for answers for most of a lease.
+pub const SLOTS: Range<u32> = 0..7;
+/// The set of leases of the release that renewed by transactions.
+pub const INHERITED: &str = "leases";
+
+/// Addresses with the epochs of their placements.
+pub type Epochs = BTreeMap<IpAddr, u64>;
+/// Begins each command frame. Reading it from the rules takes the capability that could also remove them.
+pub type Secret = [u8; 16];
+
+/// How long the usual lease lasts, and the one that the agent leaves to its successor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Lengths {
+    pub usual: Duration,
+    pub restart: Duration,
+}
+
+/// What a command frame does with its slot.
+#[derive(Clone, Copy)]
+pub enum Command {
+    /// Withdraws its grant, and starts its timer.
+    Arm = 1,
+    ArmForRestart,
+    /// Puts it in force, and revokes all others.
+    Grant,
+    /// The same, but only while a lease runs.
+    Extend,
+}
+
+impl Command {
+    pub fn frame(self, secret: &Secret, slot: u32) -> Vec<u8> {
+        [&secret[..], &(self as u32).to_be_bytes(), &slot.to_be_bytes()].concat()
+    }
+
+    fn rule(self) -> Rule {
+        Rule::any().is(Field::Network(16, 4), (self as u32).to_be_bytes())
+    }
+}
+
+const SLOT: Field = Field::Network(20, 4);
+
+/// Whether a set or chain belongs to [`grants`], and not to [`checks`].
+pub fn is_of_grants(name: &str) -> bool {
+    let names = ["carried4", "carried6", "armed", "granted", "lease", "slots", "loopback", "commands", "grant"];
+    name == INHERITED || names.contains(&name)
+}
+
+/// What [`checks`] refers to. While it is empty, it lets nothing through.
+pub fn closed() -> Table {
+    let mut table = Table::new(TABLE);
+    table.set("carried", []);
+    table.chain("lease", None, []);
+    table
+}
+
+/// The only rule of the chain `lease`.
+pub fn lease_rule() -> Rule {
+    Rule::any().jump("slots")
+}
+
+/// The only rule on the loopback link.
+pub fn command_rule(secret: &Secret) -> Rule {
+    let ours = Rule::any().is(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE);
+    ours.is(Field::Network(0, 16), *secret).goto("commands")
+}
+
+/// What is let through, but for the chain `lease`.
+pub fn grants(carried: &Epochs, lengths: Lengths, secret: &Secret) -> Table {
+    let mut table = Table::new(TABLE);
+    // The epochs tell a successor which placements it finds.
+    let carried = carried.iter().map(|(address, epoch)| (*address, Value::Comment(format!("epoch {epoch}"))));
+    table.map("carried", SetKind::Plain, carried);
+    table.numbers("armed");
+    table.numbers("granted");
+    let runs = |rule: Rule, slot| rule.within(Constant(slot), "granted").within(Constant(slot), "armed");
+    // A grant on another CPU can move the lease to a slot that a packet has already passed, so it looks twice.
+    table.chain("slots", None, SLOTS.chain(SLOTS).map(|slot| runs(Rule::any(), slot).accept()));
+
+    let mut commands = Vec::new();
+    for slot in SLOTS {
+        for (command, length) in [(Command::Arm, lengths.usual), (Command::ArmForRestart, lengths.restart)] {
+            let withdrawn = command.rule().is(SLOT, slot.to_be_bytes()).remove(Constant(slot), "granted");
+            commands.push(withdrawn.insert(Constant(slot), "armed", Some(length)));
+        }
+        commands.push(runs(Command::Extend.rule(), slot).goto("grant"));
+    }
+    commands.extend([Command::Grant.rule().goto("grant"), Rule::any().discard()]);
+    table.chain("commands", None, commands);
+    let granted = SLOTS.map(|it| Rule::any().is(SLOT, it.to_be_bytes()).insert(Constant(it), "granted", None));
+    let revoked = SLOTS.map(|it| Rule::any().is_not(SLOT, it.to_be_bytes()).remove(Constant(it), "granted"));
+    table.chain("grant", None, granted.chain(revoked).chain([Rule::any().discard()]));
+    table.chain("loopback", Some(Hook::Egress("lo".to_owned())), [command_rule(secret)]);
+    table
+}
+
+/// What is looked at. The data plane writes this part.
+pub fn checks(fenced: &Networks, uplinks: &[String]) -> Table {
+    let advertisement = Rule::ip(Family::V6).is(Field::Network(6, 1), [58]).is(Field::Network(40, 1), [136]);
+    // A frame speaks for an address as its source, as the sender in ARP, or as the target of a neighbour advertisement.
+    let claims = [
+        (Rule::ip(Family::V4), Field::Source),
+        (Rule::ip(Family::V6), Field::Source),
+        (Rule::arp(), Field::Network(14, 4)),
+        (advertisement, Field::Network(48, 16)),
+    ];
+    let fenced_claims = claims.into_iter().map(|(rule, field)| (rule.within(field, "fenced"), field));
+    let foreign = fenced_claims.clone().map(|(rule, field)| rule.outside(field, "carried").discard());
+    let mut table = Table::new(TABLE);
+    table.networks("fenced", fenced);
+    table.chain("fence", None, foreign.chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))));
+    table.chain("if-leased", None, [Rule::any().jump("lease"), Rule::any().counter().discard()]);
+    for uplink in uplinks {
+        table.chain(&format!("uplink-{uplink}"), Some(Hook::Egress(uplink.clone())), [Rule::any().goto("fence")]);
+    }
+    table
+}

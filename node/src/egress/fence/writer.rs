@@ -1,0 +1,87 @@
+//! Commits the fence's transactions. It has a thread of its own, because another program may hold the commit mutex of
+//! nftables for longer than a lease.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::rules::{self, Epochs, INHERITED, Lengths, Secret, TABLE};
+use crate::egress::state::State;
+use crate::netlink::nft::{Present, Transaction};
+use crate::netlink::socket::Netlink;
+
+#[derive(Clone)]
+pub struct Wanted {
+    /// Counts the changes of the other fields.
+    pub serial: u64,
+    pub carried: Epochs,
+    /// Nothing is written before they are known.
+    pub lengths: Option<Lengths>,
+    /// Whether the lease of a predecessor that renewed by transactions is still needed.
+    pub keeps_inherited: bool,
+}
+
+/// What the kernel has.
+pub struct Written {
+    pub serial: u64,
+    pub lengths: Lengths,
+    pub secret: Secret,
+}
+
+pub struct Writer {
+    pub netlink: Netlink,
+    pub state: Arc<State>,
+    pub results: UnboundedSender<io::Result<Written>>,
+}
+
+impl Writer {
+    /// `None` among the requests asks it to compare the kernel with what was last wanted.
+    pub fn run(self, requests: &Receiver<Option<Wanted>>) {
+        let (mut wanted, mut last) = (None, None::<(u64, Lengths, Secret)>);
+        while let Ok(first) = requests.recv() {
+            wanted = [first].into_iter().chain(requests.try_iter()).flatten().last().or(wanted);
+            let Some(wanted @ Wanted { serial, lengths: Some(lengths), .. }) = &wanted else { continue };
+            let secret = last.filter(|(_, then, _)| then == lengths).map(|(.., secret)| secret);
+            let changes = self.netlink.changes();
+            let result = self.write(wanted, *lengths, secret);
+            if let Ok(secret) = result
+                && last.replace((*serial, *lengths, secret)).is_some_and(|(then, ..)| then == *serial)
+                && self.netlink.changes() != changes
+            {
+                self.state.repaired("fence");
+            }
+            if self.results.send(result.map(|secret| Written { serial: *serial, lengths: *lengths, secret })).is_err() {
+                return;
+            }
+        }
+    }
+
+    fn write(&self, wanted: &Wanted, lengths: Lengths, secret: Option<Secret>) -> io::Result<Secret> {
+        let mut present = Present::read(&self.netlink, TABLE)?.only(rules::is_of_grants);
+        // While its rule was missing, a packet capture could see the secret.
+        let secret = secret.filter(|it| present.has_rule("loopback", &rules::command_rule(it)));
+        let secret = secret.unwrap_or_else(rand::random);
+        let (mut table, lease_rule) = (rules::grants(&wanted.carried, lengths, &secret), rules::lease_rule());
+        let had_rule = present.has_rule("lease", &lease_rule);
+        let inherits = wanted.keeps_inherited && present.has_set(INHERITED);
+        if inherits {
+            present = present.only(|name| name != "lease" && name != INHERITED);
+        } else {
+            table.chain("lease", None, [lease_rule.clone()]);
+        }
+        let mut transaction = Transaction::begin();
+        transaction.update(&table, &present);
+        if !had_rule {
+            // Whoever removed the rule has revoked these.
+            transaction.flush(TABLE, "granted");
+            if inherits {
+                transaction.append_rule(TABLE, "lease", &lease_rule);
+            }
+        }
+        let needed = "the fence needs a kernel with NETFILTER_EGRESS and NF_TABLES_NETDEV";
+        let explain = |error| if had_rule { error } else { io::Error::other(format!("{needed} ({error})")) };
+        transaction.commit(&self.netlink).map(|()| secret).map_err(explain)
+    }
+}

@@ -1,0 +1,50 @@
+//! Which peers answer probes: Nodes through the tunnel, or gateways on a LAN.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A Node is unreachable after it has missed so many probes in a row.
+const MISSES: u8 = 3;
+
+#[derive(Default)]
+pub struct Probes(BTreeMap<String, Peer>);
+
+#[derive(Clone, Copy, Default)]
+struct Peer {
+    has_answered: bool,
+    /// The probes since its last answer, of which the latest may still be on its way.
+    unanswered: u8,
+}
+
+impl Probes {
+    /// A probe is sent to each of these Nodes.
+    pub fn note_round(&mut self, nodes: &BTreeSet<String>) {
+        self.0.retain(|node, _| nodes.contains(node));
+        for node in nodes {
+            let peer = self.0.entry(node.clone()).or_default();
+            peer.unanswered = peer.unanswered.saturating_add(1);
+        }
+    }
+
+    pub fn note_echo(&mut self, node: &str) {
+        if let Some(peer) = self.0.get_mut(node) {
+            *peer = Peer { has_answered: true, unanswered: 0 };
+        }
+    }
+
+    /// Whether a peer has yet to answer, and is not yet taken for unreachable.
+    pub fn is_in_doubt(&self) -> bool {
+        self.0.values().any(|peer| (1..=MISSES).contains(&peer.unanswered))
+    }
+
+    pub fn reached(&self) -> Vec<String> {
+        self.nodes(|peer| peer.has_answered && peer.unanswered <= MISSES)
+    }
+
+    pub fn unreached(&self) -> Vec<String> {
+        self.nodes(|peer| peer.unanswered > MISSES)
+    }
+
+    fn nodes(&self, counts: fn(&Peer) -> bool) -> Vec<String> {
+        self.0.iter().filter(|(_, peer)| counts(peer)).map(|(node, _)| node.clone()).collect()
+    }
+}

@@ -1,0 +1,69 @@
+//! Only the routing decision sees the agent's mark. No rule takes a mark for a verdict.
+//!
+//! Other programs use the same bits, and a packet has no other spare field. So what they have set is saved under the ID
+//! of the connection, and restored after routing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn};
+
+use super::{ORIGINAL, REPLY};
+use crate::egress::options::RouteClass;
+use crate::egress::plan::Plan;
+use crate::netlink::nft::{Field, Hook, Rule, Table};
+
+const SAVED: &str = "saved-marks";
+const LIFETIME: Option<Duration> = Some(Duration::from_secs(1));
+/// Stands in for the number of a bit, and says that any is saved.
+const ANY: u32 = 32;
+
+/// A rule for each direction, with the key of a bit in [`SAVED`].
+fn for_bit(bit: u32, rule: impl Fn(Rule, Field) -> Rule) -> [Rule; 2] {
+    let key = |direction: [u8; 1]| Field::ConnectionId(bit << 1 | u32::from(direction[0]));
+    [ORIGINAL, REPLY].map(|direction| rule(Rule::any().is(Field::Direction, direction), key(direction)))
+}
+
+impl Plan<'_> {
+    pub(super) fn marks(&self, table: &mut Table) {
+        let mask = self.options.mark_mask;
+        let bits = || (0..u32::BITS).filter(|bit| mask >> bit & 1 == 1);
+        table.numbers(SAVED);
+        let none = for_bit(ANY, |rule, key| rule.has_mark(mask, 0).remove(key, SAVED));
+        table.chain("save-mark", None, none.into_iter().chain([Rule::any().lacks_mark(mask, 0).goto("save-bits")]));
+        let set = |bit| for_bit(bit, |rule, key| rule.lacks_mark(1 << bit, 0).insert(key, SAVED, LIFETIME));
+        let clear = |bit| for_bit(bit, |rule, key| rule.has_mark(1 << bit, 0).remove(key, SAVED));
+        let any = for_bit(ANY, |rule, key| rule.insert(key, SAVED, LIFETIME));
+        table.chain("save-bits", None, bits().flat_map(set).chain(bits().flat_map(clear)).chain(any));
+        let neutral = Rule::any().set_mark(mask, self.options.mark(RouteClass::DIRECT));
+        table.chain("neutralise", None, [Rule::any().jump("save-mark"), neutral]);
+
+        for (name, hook) in [("restore-forward", Forward), ("restore-input", LocalIn)] {
+            table.chain(name, Some(Hook::Filter(hook, -400)), self.reserved().map(|rule| rule.goto("restore-mark")));
+        }
+        let any = for_bit(ANY, |rule, key| rule.within(key, SAVED).goto("restore-bits"));
+        table.chain("restore-mark", None, [Rule::any().set_mark(mask, 0)].into_iter().chain(any));
+        let restore = |bit| for_bit(bit, |rule, key| rule.within(key, SAVED).set_mark(1 << bit, 1 << bit));
+        table.chain("restore-bits", None, bits().flat_map(restore));
+    }
+
+    /// Rules that keep another program's mark from matching the agent's routing rules.
+    pub(super) fn neutralise(&self) -> impl Iterator<Item = Rule> {
+        self.reserved().map(|rule| rule.jump("neutralise"))
+    }
+
+    /// Rules that make a packet take a route class. They come after [`Plan::neutralise`].
+    pub(super) fn route_by(&self, class: RouteClass) -> Vec<Rule> {
+        let (mask, neutral) = (self.options.mark_mask, self.options.mark(RouteClass::DIRECT));
+        let save = Rule::any().lacks_mark(mask, neutral).jump("save-mark");
+        let mark = Rule::any().set_mark(mask, self.options.mark(class));
+        if class == RouteClass::DIRECT { Vec::new() } else { vec![save, mark] }
+    }
+
+    /// A match for each mark that the agent sets. The neutral one is first, so that no mark is saved twice.
+    fn reserved(&self) -> impl Iterator<Item = Rule> {
+        let routed: BTreeSet<_> = self.exits.values().map(|exit| exit.way).chain([RouteClass::TUNNEL]).collect();
+        let classes = [RouteClass::DIRECT].into_iter().chain(routed.into_iter().filter(|it| *it != RouteClass::DIRECT));
+        classes.map(|class| Rule::any().has_mark(self.options.mark_mask, self.options.mark(class)))
+    }
+}

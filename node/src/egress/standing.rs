@@ -1,0 +1,84 @@
+//! What the data plane tells the session, for its reports to the leader.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use holdfast_api::v1;
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::claims::Claims;
+use super::plan::{Plan, Verdict};
+use super::state::State;
+use crate::netlink::network::Network;
+use crate::netlink::nft::Count;
+
+/// The most addresses of its own that a Node reports.
+const OWN_MAX: usize = 512;
+/// The most routes that it reports to a new leader. A heartbeat must stay below 4 MiB.
+const ROUTES_MAX: usize = 10_000;
+/// How many Nodes it probes besides those that it sends traffic to, so that a broken tunnel is known before it is used.
+const NEIGHBOURS: usize = 3;
+
+/// Names an order among those of all streams.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct OrderId {
+    pub stream: u64,
+    pub number: u64,
+}
+
+#[derive(Clone, Default, PartialEq)]
+pub struct Standing {
+    pub report: v1::NodeReport,
+    /// The last order whose routes are in the kernel.
+    pub applied: OrderId,
+    /// The Nodes to probe through the tunnel.
+    pub peers: BTreeSet<String>,
+}
+
+pub struct Reporter {
+    pub next: Standing,
+    sent: Option<Standing>,
+    session: UnboundedSender<Standing>,
+    state: Arc<State>,
+}
+
+impl Reporter {
+    pub fn new(session: UnboundedSender<Standing>, state: Arc<State>) -> Reporter {
+        Reporter { next: Standing::default(), sent: None, session, state }
+    }
+
+    /// The kernel has this plan, which follows from the orders up to `applied`.
+    pub fn note_plan(&mut self, node: &str, plan: &Plan, applied: OrderId) {
+        let nodes = &plan.orders.nodes;
+        let later = nodes.range::<str, _>((Excluded(node), Unbounded)).map(|(name, _)| name);
+        let neighbours = later.chain(nodes.keys().take_while(|name| name.as_str() < node)).take(NEIGHBOURS);
+        let tunnelled = plan.local_pods().filter(|(_, pod)| pod.verdict == Verdict::Tunnel);
+        self.next.peers = tunnelled.map(|(_, pod)| &pod.route.egress_node).chain(neighbours).cloned().collect();
+        self.next.applied = applied;
+        let selected = plan.pods.values().filter(|pod| pod.route.selected);
+        self.state.readings().routes = selected.take(ROUTES_MAX).map(|pod| pod.route.clone()).collect();
+        let pods = plan.local_pods().map(|(address, pod)| (address, pod.route.pod_uid.clone()));
+        self.state.pods.send_replace(Some(pods.collect()));
+    }
+
+    /// Sends the standing if it has changed, or if there are connections to hand over.
+    pub fn send(&mut self, claims: &Claims, network: &Network, hand_overs: Vec<v1::HandOver>) {
+        let readings = self.state.readings();
+        let carried = claims.all.iter().map(|(address, claim)| {
+            let Count { packets, bytes } = readings.sent.get(address).map(|(_, count)| *count).unwrap_or_default();
+            let (realised, obstacle) = (claim.is_carried(), claim.obstacle.clone().unwrap_or_default());
+            v1::CarriedAddress { address: address.to_string(), epoch: claim.epoch, realised, obstacle, packets, bytes }
+        });
+        self.next.report.carried = carried.collect();
+        // kube-proxy puts the addresses of all Services on a dummy link.
+        let own = network.theirs().filter(|it| network.links.get(&it.link).is_some_and(|link| link.kind != "dummy"));
+        self.next.report.own_addresses = own.map(|it| it.network.addr().to_string()).take(OWN_MAX).collect();
+        if self.sent.as_ref() != Some(&self.next) || !hand_overs.is_empty() {
+            let mut standing = self.sent.insert(self.next.clone()).clone();
+            standing.report.hand_overs = hand_overs;
+            // The session is gone only when the agent ends.
+            drop(self.session.send(standing));
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Writes the tables of a plan, and reads their counters.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+
+use super::checks::sysctl;
+use super::fence;
+use super::plan::Plan;
+use super::ruleset::{self, BRIDGE, INET, TUNNEL};
+use super::state::State;
+use crate::netlink::conntrack;
+use crate::netlink::nft::{self, Present, Transaction};
+use crate::netlink::socket::Netlink;
+
+/// The data plane's part of the fence.
+pub fn fence_checks(netlink: &Netlink) -> io::Result<Present> {
+    Ok(Present::read(netlink, fence::TABLE)?.only(|name| !fence::is_of_grants(name)))
+}
+
+/// Commits what differs, if anything does. Returns whether the table that steers Pods was missing.
+pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &BTreeSet<IpAddr>) -> io::Result<bool> {
+    let mut transaction = Transaction::begin();
+    let checks = fence_checks(netlink)?;
+    if checks.is_empty() {
+        transaction.declare(&fence::closed());
+    }
+    transaction.update(&fence::checks(&plan.fenced(), &plan.uplinks), &checks);
+    let inet = Present::read(netlink, INET)?;
+    let known: BTreeSet<_> = inet.addresses("pods").map(|(pod, _)| pod).collect();
+    let has_new_pods = plan.local_pods().any(|(pod, _)| !known.contains(&pod));
+    let was_missing = inet.is_empty();
+    for (id, table, present) in [
+        (INET, Some(plan.inet(mtu)), inet),
+        (TUNNEL, mtu.map(|_| plan.tunnel()), Present::read(netlink, TUNNEL)?),
+        (BRIDGE, plan.bridge(deselected), Present::read(netlink, BRIDGE)?),
+    ] {
+        match table {
+            Some(table) => {
+                transaction.update(&table, &present);
+                if id != TUNNEL && has_new_pods && plan.holds_unknown_pods() {
+                    transaction.refill(&ruleset::seen(id));
+                }
+            }
+            None if present.is_empty() => {}
+            None => transaction.remove_table(id),
+        }
+    }
+    transaction.commit(netlink).map(|()| was_missing)
+}
+
+pub fn count(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
+    let (inet, bridge) = (nft::counters(netlink, INET)?, nft::counters(netlink, BRIDGE)?);
+    let snat_failures = conntrack::insert_failures(netlink)?;
+    let sent = plan.orders.assignments.iter().filter_map(|(address, assignment)| {
+        Some((*address, (assignment.egress.clone(), *inet.get(&ruleset::chain_of(*address))?)))
+    });
+    let sum =
+        |chain, tables| [&inet, &bridge].iter().take(tables).filter_map(|it| it.get(chain)).map(|it| it.packets).sum();
+    // With br_netfilter, what passes the bridge's table also passes the other.
+    let passing_tables = if sysctl("bridge/bridge-nf-call-iptables") == Some(1) { 1 } else { 2 };
+    let mut readings = state.readings();
+    readings.dropped = ruleset::DROPS.map(|reason| (reason, sum(reason, 2))).into();
+    readings.unknown = sum(ruleset::PASSED, passing_tables);
+    (readings.sent, readings.snat_failures) = (sent.collect(), snat_failures);
+    Ok(())
+}

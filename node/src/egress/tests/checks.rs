@@ -1,0 +1,43 @@
+//! A table of the settings that keep a Node from serving a pool.
+
+use netlink_packet_route::link::LinkFlags;
+
+use super::fixture::{Node, cidr, ip};
+use crate::egress::checks::Settings;
+use crate::egress::desired_state::Pool;
+
+#[test]
+fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
+    for (address, gateway, setting, expected) in [
+        ("10.88.200.1", None, ("ipv4/conf/all/rp_filter", 1), None),
+        ("172.30.0.9", None, ("ipv4/conf/second/rp_filter", 2), None),
+        ("172.30.0.9", None, ("ipv4/conf/all/rp_filter", 1), Some("set net.ipv4.conf.second.rp_filter=2")),
+        ("10.88.200.1", None, ("ipv4/conf/all/forwarding", 0), Some("set net.ipv4.conf.all.forwarding=1")),
+        ("10.88.200.1", None, ("ipv4/conf/eth0/forwarding", 0), Some("forwarding is off on eth0")),
+        ("10.88.200.1", None, ("ipv6/conf/all/forwarding", 0), None),
+        ("fd88::e:1", None, ("ipv6/conf/all/forwarding", 0), Some("forwarding is off")),
+        ("fd88::e:1", None, ("ipv6/conf/eth0/disable_ipv6", 1), Some("IPv6 is disabled on eth0")),
+        ("fd88::e:1", None, ("firewalld", 0), Some("rpfilter")),
+        ("198.51.100.9", None, ("", 0), Some("no interface")),
+        ("198.51.100.9", Some("198.51.100.1/24"), ("", 0), Some("198.51.100.1 does not answer on eth0")),
+        ("203.0.113.9", Some("203.0.113.1/24"), ("", 0), None),
+        ("172.31.0.9", None, ("", 0), Some("the interface lan has no carrier")),
+    ] {
+        let mut node = Node::routed();
+        node.link(7, "second", "", &["172.30.0.2/24"]);
+        // The bridge has a carrier, and its only port has none.
+        node.link(8, "lan", "bridge", &["172.31.0.2/24"]);
+        node.link(9, "port", "", &[]);
+        node.network.links.entry(9).and_modify(|port| (port.master, port.flags) = (Some(8), LinkFlags::Up));
+        let pool = Pool { name: "p".to_owned(), addresses: vec![ip(address)], gateway: gateway.map(cidr) };
+        node.desired.named_pools.push(pool);
+        let settings = Settings {
+            sysctl: &|name| (name == setting.0).then_some(setting.1),
+            has_strict_firewalld: setting.0 == "firewalld",
+            silent_gateways: &["198.51.100.1".to_owned()],
+        };
+        let why = node.plan().health("here", &settings).unserved_pools.remove("p");
+        assert_eq!(why.is_some(), expected.is_some(), "{address} with {setting:?}: {why:?}");
+        assert!(why.zip(expected).is_none_or(|(why, expected)| why.contains(expected)), "{address} with {setting:?}");
+    }
+}

@@ -1,0 +1,159 @@
+//! The agent's two parts in renewing leases without a leader: it asks the witnesses, and may be one.
+//!
+//! docs/rules/22-sessions.md has the argument. When a witness vouches decides only how available addresses are. Safety
+//! rests on its counting every vouch, and on its never returning to an earlier set.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use holdfast_api::gateway::derive_key;
+use holdfast_api::v1::peer_message::Kind;
+use holdfast_api::v1::{PeerMessage, WitnessConfig, WitnessSet};
+use prost::Message;
+use ring::hmac;
+
+use crate::files;
+
+/// After an outage a witness goes on vouching for this long, because other agents may find the leader later.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// One request to all witnesses.
+struct Ballot {
+    nonce: u64,
+    /// The key of a lease that was armed before.
+    lease: u32,
+    vouched: BTreeSet<String>,
+}
+
+pub struct Witness {
+    node: String,
+    /// Keeps the configuration for a successor in this boot.
+    file: PathBuf,
+    config: WitnessConfig,
+    ballot: Option<Ballot>,
+    vouches: u64,
+    /// When it last vouched for each Node.
+    vouched: HashMap<String, Instant>,
+    /// Since when and until when a leader's grants count as uninterrupted.
+    led: Option<(Instant, Instant)>,
+}
+
+impl Witness {
+    /// `is_stale`: an agent without witnesses has run since the file was written, so the leader counts on it no more.
+    pub fn open(node: String, file: PathBuf, is_stale: bool) -> io::Result<Witness> {
+        if is_stale {
+            files::remove(&file)?;
+        }
+        let config = fs::read(&file).ok().and_then(|bytes| WitnessConfig::decode(&*bytes).ok()).unwrap_or_default();
+        Ok(Witness { node, file, config, ballot: None, vouches: 0, vouched: HashMap::new(), led: None })
+    }
+
+    pub fn configure(&mut self, config: WitnessConfig) -> io::Result<()> {
+        if config.sets.last().is_some_and(|set| set.generation >= self.generation()) {
+            files::put(&self.file, &config.encode_to_vec(), 0o600)?;
+            (self.config, self.ballot) = (config, None);
+        }
+        Ok(())
+    }
+
+    pub fn sets(&self) -> &[WitnessSet] {
+        &self.config.sets
+    }
+
+    pub fn generation(&self) -> u64 {
+        self.sets().last().map_or(0, |set| set.generation)
+    }
+
+    pub fn vouches(&self) -> u64 {
+        self.vouches
+    }
+
+    /// The longest lease that the witnesses vouch for.
+    pub fn lease(&self) -> Option<Duration> {
+        self.sets().last().map(|set| Duration::from_millis(set.lease_ms))
+    }
+
+    /// A leader has granted a lease of this length. It counts as gone after a third of that.
+    pub fn note_grant(&mut self, lease: Duration, now: Instant) {
+        let since = self.led.filter(|_| self.has_leader(now)).map_or(now, |(since, _)| since);
+        self.led = Some((since, now + lease / 3));
+    }
+
+    pub fn has_leader(&self, now: Instant) -> bool {
+        self.led.is_some_and(|(_, until)| now < until)
+    }
+
+    /// The requests for a lease that is armed already, each with its witness.
+    pub fn ask(&mut self, lease: u32, length: Duration) -> Vec<(String, PeerMessage)> {
+        let nonce = rand::random();
+        self.ballot = (Some(length) <= self.lease()).then(|| Ballot { nonce, lease, vouched: BTreeSet::new() });
+        let keys = self.config.keys.iter().filter(|_| self.ballot.is_some());
+        keys.map(|(witness, key)| (witness.clone(), self.signed(Kind::Ask, nonce, key))).collect()
+    }
+
+    /// The answer to a request, if this agent vouches.
+    pub fn vouch(&mut self, request: &PeerMessage, now: Instant) -> Option<PeerMessage> {
+        let key = derive_key(Some(&self.config.own_key).filter(|key| !key.is_empty())?, &request.node);
+        let lease = self.lease()?;
+        let goes_on = self.led.is_some_and(|(since, _)| now < since + GRACE)
+            && self.vouched.get(&request.node).is_some_and(|at| now < *at + lease);
+        if !is_signed(request, &key) || (self.has_leader(now) && !goes_on) {
+            return None;
+        }
+        self.vouches += 1;
+        self.vouched.insert(request.node.clone(), now);
+        Some(self.signed(Kind::Vouch, request.nonce, &key))
+    }
+
+    /// Counts an answer. Returns the key of the lease once a majority has vouched for it.
+    pub fn count(&mut self, answer: &PeerMessage) -> Option<u32> {
+        let key = self.config.keys.get(&answer.node)?;
+        let ballot = self.ballot.as_mut().filter(|it| it.nonce == answer.nonce && is_signed(answer, key))?;
+        ballot.vouched.insert(answer.node.clone());
+        self.ballot.take_if(|it| it.vouched.len() > self.config.keys.len() / 2).map(|it| it.lease)
+    }
+
+    fn signed(&self, kind: Kind, nonce: u64, key: &[u8]) -> PeerMessage {
+        let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &signed_bytes(kind.into(), nonce));
+        PeerMessage { kind: kind.into(), node: self.node.clone(), nonce, mac: mac.as_ref().to_vec() }
+    }
+}
+
+fn is_signed(message: &PeerMessage, key: &[u8]) -> bool {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+    hmac::verify(&key, &signed_bytes(message.kind, message.nonce), &message.mac).is_ok()
+}
+
+fn signed_bytes(kind: i32, nonce: u64) -> Vec<u8> {
+    [&kind.to_be_bytes()[..], &nonce.to_be_bytes()].concat()
+}
+
+#[test]
+fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_key() {
+    let (dir, now, lease) = (tempfile::tempdir().expect("a directory"), Instant::now(), Duration::from_secs(3));
+    let open = |node: &str, generation| {
+        let mut agent = Witness::open(node.to_owned(), dir.path().join(node), false).expect("opens");
+        let own_key = |witness| derive_key(&[generation], witness);
+        let keys = ["a", "b", "c"].map(|witness| (witness.to_owned(), derive_key(&own_key(witness), node))).into();
+        let sets = vec![WitnessSet { generation: generation.into(), lease_ms: 3_000, members: Vec::new() }];
+        agent.configure(WitnessConfig { sets, keys, own_key: own_key(node) }).expect("saves");
+        agent
+    };
+    let (mut holder, mut a, mut b, mut c) = (open("holder", 1), open("a", 1), open("b", 1), open("c", 2));
+    let earlier: HashMap<_, _> = holder.ask(6, lease).into_iter().collect();
+    let asks: HashMap<_, _> = holder.ask(7, lease).into_iter().collect();
+    assert_eq!(open("c", 1).generation(), 2, "a successor does not return to an earlier set");
+    assert_eq!(c.vouch(&asks["c"], now), None, "it has left the set");
+    assert_eq!(a.vouch(&asks["b"], now), None, "it is signed for another witness");
+    b.note_grant(lease, now);
+    assert_eq!(b.vouch(&asks["b"], now), None, "it has a leader");
+
+    let vouch = a.vouch(&asks["a"], now).expect("it has no leader");
+    let forged = PeerMessage { node: "b".to_owned(), ..vouch.clone() };
+    let stale = b.vouch(&earlier["b"], now + lease).expect("its leader is gone");
+    assert_eq!([&vouch, &vouch, &forged, &stale].map(|it| holder.count(it)), [None; 4]);
+    assert_eq!(b.vouch(&asks["b"], now + lease).and_then(|it| holder.count(&it)), Some(7));
+    assert_eq!((a.vouches(), b.vouches(), holder.ask(8, lease * 2).len()), (1, 2, 0));
+}

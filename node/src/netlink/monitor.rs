@@ -1,0 +1,74 @@
+//! The kernel's notifications of changes to links, addresses, routes, rules, sysctls and nftables.
+
+use std::io::{self, ErrorKind};
+use std::thread;
+
+use netlink_packet_core::NetlinkBuffer;
+use netlink_packet_route::route::RouteHeader;
+use netlink_sys::{Socket, protocols};
+
+use super::network::PROTOCOL;
+use super::socket::Attributes;
+
+/// `RTNLGRP_LINK` and `RTNLGRP_NEIGH`, and for each family `IFADDR`, `ROUTE`, `RULE` and `NETCONF`.
+const ROUTE_GROUPS: [u32; 10] = [1, 3, 5, 7, 8, 9, 11, 19, 24, 25];
+const NFNLGRP_NFTABLES: u32 = 7;
+const RTM_NEWROUTE: u16 = 24;
+const RTM_DELROUTE: u16 = 25;
+const RTM_NEWNEIGH: u16 = 28;
+const RTM_DELNEIGH: u16 = 29;
+const RTM_GETNEIGH: u16 = 30;
+const NUD_PERMANENT: u16 = 0x80;
+/// Tables, chains, rules, sets and elements all have their table's name as this attribute.
+const NFTA_TABLE_NAME: u16 = 1;
+
+/// Calls `changed` after each change that may concern the agent, until it returns `false`.
+pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Result<()> {
+    for (protocol, groups, matters) in [
+        (protocols::NETLINK_ROUTE, &ROUTE_GROUPS[..], concerns_routing as fn(u16, &[u8]) -> bool),
+        (protocols::NETLINK_NETFILTER, &[NFNLGRP_NFTABLES], concerns_tables),
+    ] {
+        let (mut socket, changed) = (Socket::new(protocol)?, changed.clone());
+        socket.bind_auto()?;
+        groups.iter().try_for_each(|group| socket.add_membership(*group))?;
+        thread::Builder::new().name("monitor".to_owned()).spawn(move || {
+            let mut datagram = Vec::with_capacity(64 << 10);
+            loop {
+                datagram.clear();
+                let has_changed = match socket.recv(&mut datagram, 0) {
+                    Ok(_) => messages(&datagram).any(|(kind, payload)| matters(kind, payload)),
+                    // After an overrun, anything may have been missed.
+                    Err(error) => error.kind() != ErrorKind::Interrupted,
+                };
+                if has_changed && !changed() {
+                    return;
+                }
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let message = NetlinkBuffer::new_checked(rest).ok()?;
+        rest = rest.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
+        Some((message.message_type(), message.payload()))
+    })
+}
+
+/// A routing daemon's routes and the neighbour cache change all the time.
+fn concerns_routing(kind: u16, payload: &[u8]) -> bool {
+    match kind {
+        RTM_NEWROUTE | RTM_DELROUTE => RouteHeader::parse(payload)
+            .is_ok_and(|route| u8::from(route.protocol) == PROTOCOL || route.destination_prefix_length == 0),
+        // The tunnel's peers are permanent.
+        RTM_DELNEIGH => payload.get(8..10).is_some_and(|it| u16::from_ne_bytes([it[0], it[1]]) & NUD_PERMANENT != 0),
+        RTM_NEWNEIGH | RTM_GETNEIGH => false,
+        _ => true,
+    }
+}
+
+fn concerns_tables(_: u16, payload: &[u8]) -> bool {
+    Attributes::of_netfilter(payload).get(NFTA_TABLE_NAME).is_some_and(|name| name.0.starts_with(b"holdfast"))
+}
