@@ -371,12 +371,15 @@ impl Term {
             self.cluster.as_ref().map(|_| self.awaiting.contains(node)).filter(|it| Some(*it) != stream.awaits_pods);
         let has_more = has_routes || has_topology || awaits_pods.is_some();
         let Some(mut order) = self.sessions.order(node, has_more, Instant::now()) else { return };
-        if has_routes {
-            self.routes.send(node, &mut order);
+        // An agent would take routes without assignments to mean that it has none.
+        if self.sessions.agents.get(node).is_some_and(Agent::has_assignments) {
+            if has_routes {
+                self.routes.send(node, &mut order);
+            }
+            (order.topology, order.awaits_pods) = (has_topology.then(|| self.topology.clone()), awaits_pods);
+            stream.has_topology |= has_topology;
+            stream.awaits_pods = awaits_pods.or(stream.awaits_pods);
         }
-        (order.topology, order.awaits_pods) = (has_topology.then(|| self.topology.clone()), awaits_pods);
-        (stream.has_topology, stream.awaits_pods) =
-            (stream.has_topology || has_topology, awaits_pods.or(stream.awaits_pods));
         self.gateway.renewals.inc_by((order.lease != 0).into());
         // An agent that misses an order has to begin anew.
         if stream.responses.try_send(Ok(v1::SessionResponse { response: Some(Response::Order(order)) })).is_err() {

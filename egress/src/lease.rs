@@ -122,6 +122,11 @@ impl Agent {
         self.stream.is_some()
     }
 
+    /// Whether its stream has had an order with assignments.
+    pub fn has_assignments(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.assigned != 0)
+    }
+
     /// That of its stream.
     pub fn identity(&self) -> Option<&Identity> {
         self.stream.as_ref().map(|stream| &stream.identity)
@@ -222,7 +227,7 @@ impl Agent {
             |it: &Session| it.boot == wanted.boot && it.lease >= wanted.lease && it.state != SessionState::Vanished;
         let is_covered = [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers));
         let lease = stream.unanswered.take_if(|_| is_covered);
-        if lease.is_none() && (stream.number == 0 || !(has_more || stream.has_new_assignments)) {
+        if lease.is_none() && (stream.assigned == 0 || !(has_more || stream.has_new_assignments)) {
             return None;
         }
         let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
@@ -240,6 +245,13 @@ impl Agent {
             hand_overs: std::mem::take(&mut stream.hand_overs),
             ..v1::NodeOrder::default()
         })
+    }
+
+    /// An order without lease and assignments. An agent of an earlier release must not get one before its first lease.
+    pub fn empty_order(&mut self) -> Option<v1::NodeOrder> {
+        let stream = self.stream.as_mut()?;
+        stream.number += 1;
+        Some(v1::NodeOrder { number: stream.number, ..v1::NodeOrder::default() })
     }
 
     /// Every lease of the Node has ended.

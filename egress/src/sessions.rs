@@ -33,6 +33,8 @@ pub struct Sessions {
     pub witnesses: WitnessSets,
     /// The Nodes that would be lost if the witnesses agreed.
     overdue: BTreeSet<Name>,
+    /// What can be done about that.
+    remedy: String,
     hand_overs: HashMap<IpAddr, (Instant, v1::HandOver)>,
     /// When the agents that have vanished were last as many as the share.
     were_many: Instant,
@@ -90,6 +92,7 @@ impl Sessions {
             agents: agents.collect(),
             witnesses,
             overdue: BTreeSet::new(),
+            remedy: String::new(),
             hand_overs: HashMap::new(),
             were_many: now,
         }
@@ -111,7 +114,10 @@ impl Sessions {
 
     /// The next order of a Node. See [`Agent::order`].
     pub fn order(&mut self, node: &Name, has_more: bool, now: Instant) -> Option<v1::NodeOrder> {
-        let mut order = self.agents.get_mut(node)?.order(has_more || self.witnesses.has_unsent(node, now))?;
+        let agent = self.agents.get_mut(node)?;
+        // A witness is called even while it gets no lease, because its own loss may wait for its answer.
+        let mut order =
+            agent.order(has_more).or_else(|| self.witnesses.has_unsent(node, now).then(|| agent.empty_order())?)?;
         self.witnesses.send(node, &mut order, now);
         Some(order)
     }
@@ -121,7 +127,7 @@ impl Sessions {
         let Some(agent) = self.agents.get_mut(node) else { return false };
         let was_in_doubt = self.witnesses.is_in_doubt();
         if let Some(identity) = agent.identity() {
-            self.witnesses.hear(node, identity, report.witness.clone(), report.obeyed, now);
+            self.witnesses.hear(node, identity, report.witness.clone(), now);
         }
         for hand_over in std::mem::take(&mut report.hand_overs) {
             let held = hand_over.address.parse().ok().filter(|it| agent.may_hold.iter().any(|held| held.contains(it)));
@@ -175,11 +181,13 @@ impl Sessions {
                 (agent.wanted, has_changed) = (None, true);
             }
         }
+        let is_waiting = !overdue.is_empty() || self.witnesses.is_in_doubt();
+        let remedy = if is_waiting { self.witnesses.remedy(now) } else { String::new() };
         for node in overdue.difference(&self.overdue) {
-            warn!(%node, why = self.witnesses.remedy(), "a silent agent may still have a lease");
+            warn!(%node, why = remedy, "a silent agent may still have a lease");
         }
-        has_changed |= self.overdue != overdue;
-        self.overdue = overdue;
+        has_changed |= (&self.overdue, &self.remedy) != (&overdue, &remedy);
+        (self.overdue, self.remedy) = (overdue, remedy);
         has_changed
     }
 
@@ -209,11 +217,7 @@ impl Sessions {
             agent.may_hold.iter().flatten().for_each(|address| holders.entry(*address).or_default().push(node));
         }
         let mut told = HashMap::<Name, BTreeMap<_, _>>::new();
-        let remedy = if self.overdue.is_empty() && !self.witnesses.is_in_doubt() {
-            String::new()
-        } else {
-            self.witnesses.remedy()
-        };
+        let remedy = &self.remedy;
         let silence = |node: &Name| {
             self.overdue.contains(node).then(|| format!("the agent of Node {node} is silent, and {remedy}"))
         };

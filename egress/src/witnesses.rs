@@ -28,7 +28,7 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 struct Testimony {
     identity: Identity,
     is_open: bool,
-    /// It is `None` for an agent that knows no witnesses, and so vouches for nobody.
+    /// It is `None` for an agent of an earlier release. Its successor cannot vouch before a leader has heard it.
     report: Option<v1::WitnessReport>,
     /// Since when it has not vouched, and since when it has the generation of its report.
     quiet_since: Instant,
@@ -95,15 +95,8 @@ impl WitnessSets {
         self.testimonies.entry(node.clone()).and_modify(|it| it.is_open = false);
     }
 
-    /// Takes the part of a heartbeat. `obeyed` is the last order that the agent had when it made the report.
-    pub fn hear(
-        &mut self,
-        node: &Name,
-        identity: &Identity,
-        mut report: Option<v1::WitnessReport>,
-        obeyed: u64,
-        now: Instant,
-    ) {
+    /// Takes the part of a heartbeat.
+    pub fn hear(&mut self, node: &Name, identity: &Identity, mut report: Option<v1::WitnessReport>, now: Instant) {
         let sets = report.as_mut().map(|it| std::mem::take(&mut it.sets)).unwrap_or_default();
         sets.iter().filter_map(from_message).for_each(|set| self.heed(set, now));
         let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else {
@@ -126,7 +119,8 @@ impl WitnessSets {
         let (has_vouched, has_moved_on) = (differs(|it| it.vouches), differs(|it| it.generation));
         it.quiet_since = if has_vouched { now } else { it.quiet_since };
         it.generation_since = if has_moved_on { now } else { it.generation_since };
-        it.answered = it.called.take_if(|(number, _)| obeyed >= *number).map(|(_, at)| at).or(it.answered);
+        let received = report.as_ref().map_or(0, |it| it.received);
+        it.answered = it.called.take_if(|(number, _)| received >= *number).map(|(_, at)| at).or(it.answered);
         it.report = report;
     }
 
@@ -175,6 +169,7 @@ impl WitnessSets {
     /// The moments at which no lease ran that this member had vouched for.
     fn quiet_span(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<RangeInclusive<Instant>> {
         match self.source(set, member)? {
+            Source::Agent(it) if it.report.is_none() => Some(it.quiet_since + longest_lease(set)..=now),
             Source::Agent(it) => Some(it.quiet_since + longest_lease(set)..=it.answered?),
             Source::Gone(since) => Some(since + longest_lease(set)..=now),
         }
@@ -270,7 +265,7 @@ impl WitnessSets {
         self.needed.zip(self.testimonies.get(node)).is_some_and(|(needed, it)| {
             let is_stale = it.answered.is_none_or(|at| at < needed || now >= at + CALL_PAUSE);
             let is_member = || self.sets.iter().flat_map(|set| &set.members).any(|it| it.node == *node);
-            it.is_open && it.called.is_none() && is_stale && is_member()
+            it.is_open && it.report.is_some() && it.called.is_none() && is_stale && is_member()
         })
     }
 
@@ -298,10 +293,10 @@ impl WitnessSets {
     }
 
     /// What an operator can do while a lease cannot be cleared.
-    pub fn remedy(&self) -> String {
+    pub fn remedy(&self, now: Instant) -> String {
         let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
         let is_silent = |source: Option<Source>| {
-            source.is_none_or(|it| matches!(it, Source::Agent(it) if !it.is_open || it.called.is_some()))
+            source.is_none_or(|it| matches!(it, Source::Agent(it) if !it.is_open || it.called.is_some_and(|(_, at)| now > at + CHANGE_PAUSE)))
         };
         let silent: BTreeSet<_> =
             members.filter(|(set, it)| is_silent(self.source(set, it))).map(|(_, it)| &*it.node).collect();

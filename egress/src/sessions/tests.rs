@@ -31,6 +31,7 @@ struct Machine {
     lease_end: Option<Instant>,
     /// When each lease was armed.
     armed: Vec<Instant>,
+    received: u64,
     obeyed: u64,
     is_stopping: bool,
     /// Whether the present leader listens to its stream.
@@ -102,7 +103,8 @@ impl World {
         if self.leader.open(&name, identity, self.now) {
             self.machines.iter_mut().filter(|it| it.name == name).for_each(|it| it.is_heard = false);
             let machine = &mut self.machines[at];
-            (machine.reports, machine.orders, machine.obeyed, machine.is_stopping) = Default::default();
+            (machine.reports, machine.orders, machine.received, machine.obeyed, machine.is_stopping) =
+                Default::default();
             machine.is_heard = true;
         }
     }
@@ -118,6 +120,7 @@ impl World {
             witness: Some(v1::WitnessReport {
                 is_candidate: machine.is_candidate,
                 vouches: machine.vouches,
+                received: machine.received,
                 generation: machine.generation(),
                 sets: machine.witnesses.sets.clone(),
             }),
@@ -180,7 +183,10 @@ impl World {
         {
             (machine.witnesses, machine.ballot) = (config, None);
         }
-        machine.obeyed = order.number;
+        machine.received = order.number;
+        if order.lease != 0 || machine.obeyed != 0 {
+            machine.obeyed = order.number;
+        }
         if order.lease != 0 {
             let length = if order.farewell { LAST_LEASE } else { LEASE };
             machine.lease_end = Some(machine.armed[order.lease as usize - 1] + length.mul_f64(1.03));

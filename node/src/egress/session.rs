@@ -236,7 +236,7 @@ impl LeaderSession {
             self.renew_without_leader(lease);
         }
         // A new connection is sooner than TCP's next attempt on the old one. The first order may wait for the ledger.
-        let patience = |stream: &Stream| if stream.received.number == 0 { lease.max(FAREWELL) } else { lease / 2 };
+        let patience = |stream: &Stream| if stream.has_granted { lease / 2 } else { lease.max(FAREWELL) };
         if self.stream.as_ref().is_some_and(|stream| now > stream.heard + patience(stream)) {
             return Err("the leader does not answer".to_owned());
         }
@@ -339,6 +339,7 @@ impl LeaderSession {
             vouches: self.witness.vouches(),
             generation: self.witness.generation(),
             sets: Vec::new(),
+            received: stream.received.number,
         };
         if !std::mem::replace(&mut stream.has_reported, true) {
             (witness.sets, report.routes) = (self.witness.sets().to_vec(), self.state.readings().routes.clone());

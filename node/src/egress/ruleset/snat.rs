@@ -55,7 +55,9 @@ impl Plan<'_> {
         let to_guest = |rule| is_reply(rule).within(Translated, "carried").within(Destination, "remote");
         let mut rules = vec![Rule::any().oifname(tunnel::NAME).accept()];
         rules.extend(both(|rule| to_guest(rule).goto("stray")));
-        rules.extend([is_reply(Rule::any()).accept(), Rule::any().iifname(tunnel::NAME).goto("leaving")]);
+        rules.push(is_reply(Rule::any()).accept());
+        // The tunnel's own outer packets have it as their incoming link, too.
+        rules.extend(both(|rule| rule.iifname(tunnel::NAME).within(Initiator, "remote").goto("leaving")));
         for pod in [Initiator, Source] {
             rules.extend(both(|rule| rule.within(pod, "local").goto("from-local")));
         }
