@@ -4,6 +4,7 @@
 //! status says why.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat_n;
 use std::time::Instant;
 
 use holdfast_statemachine::Name;
@@ -28,7 +29,7 @@ pub fn changes(
         }
     }
     for pool in &decided.pools {
-        for node in excluded(pool, decided, agents, health, &loads, now) {
+        for node in excluded(pool, decided, agents, health, &mut loads, now) {
             let pools = wanted.entry(node.clone()).or_default();
             pools.extend((pools.len() < PutExclusions::POOLS_MAX).then(|| pool.name.clone()));
         }
@@ -42,7 +43,7 @@ fn excluded<'a>(
     decided: &'a Placements,
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
-    loads: &BTreeMap<&Name, usize>,
+    loads: &mut BTreeMap<&'a Name, usize>,
     now: Instant,
 ) -> Vec<&'a Name> {
     let (mut unfit, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
@@ -57,9 +58,7 @@ fn excluded<'a>(
         match (is_unfit, host.is_cordoned) {
             (true, _) => unfit.push(node),
             (false, true) => cordoned.push(node),
-            (false, false) if agent.takes() => {
-                others.push(host.capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)))
-            }
+            (false, false) if agent.takes() => others.push((node, host.capacity)),
             (false, false) => {}
         }
     }
@@ -71,7 +70,14 @@ fn excluded<'a>(
         place => matches!(place, Place::Nowhere),
     };
     let needed = decided.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
-    if needed.count() <= others.iter().sum() {
+    let room = |(node, capacity): &(&'a Name, usize)| {
+        repeat_n(*node, capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)))
+    };
+    let (needed, slots) = (needed.count(), others.iter().flat_map(room));
+    let slots: Vec<_> = slots.take(needed).collect();
+    if slots.len() == needed {
+        // The next pool must not count on the same room.
+        slots.into_iter().for_each(|node| *loads.entry(node).or_default() += 1);
         unfit.append(&mut cordoned);
     }
     unfit

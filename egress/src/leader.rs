@@ -44,7 +44,8 @@ struct Stream {
     id: u64,
     responses: Responses,
     pod_uid: Option<String>,
-    stopping_since: Option<Instant>,
+    /// Until when the reports of a stopping agent count as ordinary heartbeats.
+    stop_deadline: Option<Instant>,
     has_topology: bool,
     /// What it was last told.
     awaits_pods: Option<bool>,
@@ -195,7 +196,7 @@ impl Term {
         let responses = responses.clone();
         self.streams.insert(
             node,
-            Stream { id, responses, pod_uid, stopping_since: None, has_topology: false, awaits_pods: None },
+            Stream { id, responses, pod_uid, stop_deadline: None, has_topology: false, awaits_pods: None },
         );
         let options = self.gateway.options;
         Ok(v1::Welcome { lease_ms: millis(options.lease), restart_lease_ms: Some(millis(options.restart_lease)) })
@@ -205,11 +206,16 @@ impl Term {
         let now = Instant::now();
         let mut is_leaving = self.cluster.as_ref().is_some_and(|it| it.nodes.get(&node).is_none_or(|it| it.leaving));
         // An agent that stops while its Pod stays is stopped by its Node, so no successor may follow for minutes.
-        if let Some(stream) = self.streams.get_mut(&node).filter(|_| !is_leaving && report.last_lease_ms > Some(0))
-            && stream.pod_uid.as_ref().is_some_and(|uid| self.gateway.view.runs_on_host(uid))
-        {
-            is_leaving = now >= *stream.stopping_since.get_or_insert(now) + WATCH_LAG;
-            report.last_lease_ms.take_if(|_| !is_leaving);
+        if let Some(stream) = self.streams.get_mut(&node).filter(|_| !is_leaving && report.last_lease_ms > Some(0)) {
+            let may_stay = |uid: &String| self.cluster.is_none() || self.gateway.view.runs_on_host(uid);
+            let deadline = stream.stop_deadline.get_or_insert(now + WATCH_LAG);
+            if stream.pod_uid.as_ref().is_some_and(may_stay) {
+                is_leaving = now >= *deadline;
+                report.last_lease_ms.take_if(|_| !is_leaving);
+            } else {
+                // A restart lease may be granted now, so no later report may count as an ordinary heartbeat.
+                *deadline = now;
+            }
         }
         if report.witness.is_some() {
             self.routes.note_applied(&node, report.applied);

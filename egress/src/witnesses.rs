@@ -139,9 +139,10 @@ impl WitnessSets {
     pub fn review(&mut self, decided: &Placements, overdue: Option<Instant>, now: Instant) -> bool {
         let is_gone = |member: &Witness| {
             let has_rebooted = |it: &Identity| it.machine == member.machine && it.boot != member.boot;
+            // Until the adoption has ended, the rows of Nodes may be those of a backup.
             let host = decided.nodes.get(&member.node);
             self.identities.get(&member.node).is_some_and(has_rebooted)
-                || host.map_or(decided.is_adopted, |host| host.uid != member.node_uid || host.is_stopped)
+                || (decided.is_adopted && host.is_none_or(|host| host.uid != member.node_uid || host.is_stopped))
         };
         let members = self.sets.iter().flat_map(|set| set.members.iter().map(|member| (set.generation, member)));
         let gone = members.filter(|(_, it)| is_gone(it)).map(|(generation, it)| (generation, it.node.clone()));
@@ -213,7 +214,9 @@ impl WitnessSets {
             earlier.iter().filter(|set| !self.is_retired(set, now)).chain(current).cloned().collect();
         let members = self.choose(agents, decided, isolated);
         let fits = |it: &WitnessSet| self.are_own && it.members == members && it.lease == blank.lease;
-        if !current.map_or(members.is_empty(), fits) && sets.len() < Witnesses::SETS_MAX {
+        // Members that are dead but not yet lost would be chosen again, and a smaller set of them is harder to clear.
+        let may_add = self.needed.is_none() && sets.len() < Witnesses::SETS_MAX;
+        if may_add && !current.map_or(members.is_empty(), fits) {
             let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
             sets.push(WitnessSet { generation, members, ..blank });
         }

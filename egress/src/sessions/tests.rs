@@ -73,7 +73,8 @@ impl World {
             Item { egress: "e".into(), address, pool: None, place: Place::Nowhere, assignment, at: 0 }
         };
         let nodes = names.iter().map(|name| (name.clone(), Host { is_ready: true, ..Host::default() })).collect();
-        let decided = Placements { addresses: (0..4).map(address).collect(), nodes, ..Placements::default() };
+        let decided =
+            Placements { addresses: (0..4).map(address).collect(), nodes, is_adopted: true, ..Placements::default() };
         let machines = names.map(|name| Machine { name, is_candidate: has_witnesses, ..Machine::default() }).into();
         let leader = Sessions::new(OPTIONS, [], WitnessSets::new(1, None, now), now);
         World {

@@ -92,6 +92,16 @@ impl Plan<'_> {
                     "{name} has no default route, so its strict rp_filter drops replies: set net.ipv4.conf.{name}.rp_filter=2"
                 ))
             }
+            // The routing rules have no exception for a bridge.
+            Family::V4
+                if pool.gateway.is_some()
+                    && self.bridge_at(link).is_some()
+                    && ["src_valid_mark", "rp_filter"].iter().all(|it| of_link("all", it) == Some(1)) =>
+            {
+                Err(format!(
+                    "with src_valid_mark, strict rp_filter drops what leaves by {name}: set net.ipv4.conf.all.rp_filter=2"
+                ))
+            }
             Family::V6 if of_link(name, "disable_ipv6") == Some(1) => Err(format!("IPv6 is disabled on {name}")),
             _ => Ok(()),
         }

@@ -1,6 +1,6 @@
 //! Keeps conntrack in step with the plan. A connection keeps the source that it began with, whatever the tables say.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,6 +18,8 @@ pub struct Swept {
     mappings: BTreeMap<IpAddr, Mapping>,
     /// Whether the tables were incomplete since, so that any Pod may have connections with a wrong source.
     is_in_doubt: bool,
+    /// Connections from before their Pod's present selection. By their NAT alone they may look like later ones.
+    outdated: HashSet<(u8, SocketAddr, SocketAddr)>,
 }
 
 #[derive(Clone)]
@@ -78,13 +80,15 @@ impl Mapping {
     }
 
     /// `source` is what conntrack gives the connection on this Node.
-    fn fate(&self, before: &Mapping, pod: IpAddr, source: IpAddr) -> Fate {
-        let was_right = source == before.source || (before.uid.is_none() && Some(source) == self.known_as);
-        match () {
-            () if !self.keeps_source_of(before) => Fate::Ends,
-            () if source == self.source => Fate::Stays,
-            () if self.is_local && was_right && (source == pod || self.source == pod) => Fate::Converted(self.source),
-            () => Fate::Ends,
+    fn fate(&self, before: Option<&Mapping>, pod: IpAddr, source: IpAddr) -> Fate {
+        let was_right = |it: &Mapping| source == it.source || (it.uid.is_none() && Some(source) == self.known_as);
+        let has_moved = self.is_local && (source == pod || self.source == pod);
+        if source == self.source {
+            Fate::Stays
+        } else if has_moved && before.is_some_and(|it| self.keeps_source_of(it) && was_right(it)) {
+            Fate::Converted(self.source)
+        } else {
+            Fate::Ends
         }
     }
 }
@@ -93,7 +97,11 @@ impl Swept {
     pub fn inherited(selected: impl Iterator<Item = IpAddr>) -> Swept {
         let mapping =
             |source| Mapping { uid: None, is_local: false, egress: String::new(), source, way: None, known_as: None };
-        Swept { mappings: selected.map(|pod| (pod, mapping(pod))).collect(), is_in_doubt: false }
+        Swept {
+            mappings: selected.map(|pod| (pod, mapping(pod))).collect(),
+            is_in_doubt: false,
+            outdated: HashSet::new(),
+        }
     }
 
     pub fn doubt(&mut self) {
@@ -106,15 +114,30 @@ impl Swept {
         unselected.filter(|address| self.mappings.contains_key(address)).collect()
     }
 
+    /// Notes the connections that a plan outdates. This comes before its tables are written, and the sweep after.
+    pub fn note_outdated(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
+        let is_reselected = |(pod, now): &(IpAddr, Mapping)| {
+            self.mappings.get(pod).map_or(now.source == *pod, |before| !now.keeps_source_of(before))
+        };
+        let pods: BTreeSet<_> = self.mappings_of(plan).filter(is_reselected).map(|(pod, _)| pod).collect();
+        if !pods.is_empty() {
+            let entries = Entry::list(netlink, |it| pods.contains(&it.client.ip()))?;
+            self.outdated = entries.iter().map(|entry| key(&entry.connection)).collect();
+        }
+        Ok(())
+    }
+
+    fn mappings_of(&self, plan: &Plan) -> impl Iterator<Item = (IpAddr, Mapping)> {
+        plan.pods.iter().filter_map(|(at, pod)| Some((*at, Mapping::of(*at, pod, self.mappings.get(at))?)))
+    }
+
     /// Ends the connections whose source has changed, and gives the others the source that they need here.
     ///
     /// A Pod of this Node is tickled on its TCP connections. If one has ended, the Pod's answer gets a reset. If it goes
     /// on, the server has missed the Pod's last acknowledgements and would wait for its timer, and after a failure the
     /// next Egress Node learns of it only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
-        let before = &self.mappings;
-        let mapped = plan.pods.iter().filter_map(|(at, pod)| Some((*at, Mapping::of(*at, pod, before.get(at))?)));
-        let now: BTreeMap<_, _> = mapped.collect();
+        let (before, now) = (&self.mappings, self.mappings_of(plan).collect::<BTreeMap<_, _>>());
         let both = |pod: &IpAddr| now.get(pod).zip(before.get(pod));
         let is_same = |pod: &IpAddr| !self.is_in_doubt && both(pod).is_some_and(|(now, then)| now.continues(then));
         let changed: BTreeSet<IpAddr> = before.keys().chain(now.keys()).copied().filter(|pod| !is_same(pod)).collect();
@@ -124,7 +147,8 @@ impl Swept {
         let (mut ended, mut tickled, mut resetting) = (Vec::new(), Vec::new(), BTreeSet::new());
         for entry in entries {
             let (connection, pod) = (entry.connection, entry.connection.client.ip());
-            let fate = both(&pod).map_or(Fate::Ends, |(now, then)| now.fate(then, pod, connection.source.ip()));
+            let mapping = now.get(&pod).filter(|_| !self.outdated.contains(&key(&connection)));
+            let fate = mapping.map_or(Fate::Ends, |it| it.fate(before.get(&pod), pod, connection.source.ip()));
             match fate {
                 Fate::Stays => {}
                 Fate::Converted(source) if connection.can_be_added() => {
@@ -151,9 +175,13 @@ impl Swept {
         if let Err(error) = tickle::clients(&tickled) {
             warn!(%error, "some connections go on or end only when their Pod speaks");
         }
-        (self.mappings, self.is_in_doubt) = (now, false);
+        *self = Swept { mappings: now, is_in_doubt: false, outdated: HashSet::new() };
         Ok(())
     }
+}
+
+fn key(it: &Connection) -> (u8, SocketAddr, SocketAddr) {
+    (it.protocol, it.client, it.asked)
 }
 
 /// The same as the chain `exempt` decides.
@@ -176,11 +204,22 @@ fn a_connection_goes_on_only_if_its_server_sees_the_same_source() {
         ("the IP comes here", &tunnelled, direct.clone(), pod, Fate::Converted(ours)),
         ("the IP goes away", &direct, tunnelled.clone(), ours, Fate::Converted(pod)),
         ("it was masqueraded while the tables were gone", &direct, direct.clone(), node, Fate::Ends),
-        ("another IP", &tunnelled, Mapping { known_as: Some(other), ..tunnelled.clone() }, pod, Fate::Ends),
-        ("another Egress", &tunnelled, Mapping { egress: "f".to_owned(), ..tunnelled.clone() }, pod, Fate::Ends),
-        ("an older leader", &tunnelled, Mapping { egress: String::new(), ..tunnelled.clone() }, pod, Fate::Stays),
-        ("another Pod", &tunnelled, Mapping { uid: Some("v".to_owned()), ..tunnelled.clone() }, pod, Fate::Ends),
+        (
+            "another IP comes here",
+            &tunnelled,
+            Mapping { source: other, known_as: Some(other), ..direct.clone() },
+            pod,
+            Fate::Ends,
+        ),
     ] {
-        assert_eq!(now.fate(before, pod, source), fate, "{what}");
+        assert_eq!(now.fate(Some(before), pod, source), fate, "{what}");
+    }
+    for (what, now, keeps_source) in [
+        ("another IP", Mapping { known_as: Some(other), ..tunnelled.clone() }, false),
+        ("another Egress", Mapping { egress: "f".to_owned(), ..tunnelled.clone() }, false),
+        ("an older leader", Mapping { egress: String::new(), ..tunnelled.clone() }, true),
+        ("another Pod", Mapping { uid: Some("v".to_owned()), ..tunnelled.clone() }, false),
+    ] {
+        assert_eq!(now.keeps_source_of(&tunnelled), keeps_source, "{what}");
     }
 }

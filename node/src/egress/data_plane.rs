@@ -73,6 +73,8 @@ pub struct DataPlane {
     taken: OrderId,
     orders: DesiredState,
     is_leased: bool,
+    /// Set while the addresses are withdrawn for want of a lease: their connections, for when there is one again.
+    suspended: Option<Vec<v1::HandOver>>,
     /// Whether the kernel has had all that is wanted. Then whatever a pass changes is a repair.
     is_settled: bool,
     claims: Claims,
@@ -112,6 +114,7 @@ impl DataPlane {
             taken: OrderId::default(),
             orders: DesiredState::default(),
             is_leased: true,
+            suspended: None,
             is_settled: false,
             claims,
             gateways: Gateways::default(),
@@ -185,6 +188,7 @@ impl DataPlane {
     fn pass(&mut self) -> io::Result<()> {
         let mut orders = std::mem::take(&mut self.orders);
         let result = self.release(&orders).and_then(|()| {
+            self.follow_lease(&mut orders)?;
             self.network = Network::read(&self.route)?;
             if orders.has_routes { self.realise(&mut orders) } else { self.keep_inherited() }
         });
@@ -197,13 +201,34 @@ impl DataPlane {
     fn release(&mut self, orders: &DesiredState) -> io::Result<()> {
         let ended = self.claims.release(orders);
         if !ended.is_empty() {
-            let is_local = |pod| orders.routes.get(&pod).is_some_and(|it| it.node == self.node);
-            let hand_overs = self.state.time("conntrack", || hand_over::export(&self.netfilter, &ended, is_local))?;
+            let hand_overs = self.export(&ended, orders)?;
+            self.suspended
+                .iter_mut()
+                .for_each(|all| all.retain(|it| !it.address.parse().is_ok_and(|it| ended.contains(&it))));
             self.failpoints.reach("released");
             self.reporter.send(&self.claims, &self.network, hand_overs);
             info!(addresses = ?ended, "given up");
         }
         Ok(())
+    }
+
+    /// Without a lease the Node keeps neither addresses nor SNAT, so that it stays silent even if the fence is flushed.
+    /// It hands its connections over to itself.
+    fn follow_lease(&mut self, orders: &mut DesiredState) -> io::Result<()> {
+        if let Some(hand_overs) = self.suspended.take_if(|_| self.is_leased) {
+            orders.add(v1::NodeOrder { hand_overs, ..v1::NodeOrder::default() });
+        } else if !self.is_leased && self.suspended.is_none() {
+            // This does not wait for a transaction.
+            self.claims.install(&self.route, &Network::read(&self.route)?, &BTreeSet::new())?;
+            let hosted = self.claims.all.iter().filter(|(_, it)| it.is_carried() && it.epoch != 0).map(|(it, _)| *it);
+            self.suspended = Some(self.export(&hosted.collect(), orders)?);
+        }
+        Ok(())
+    }
+
+    fn export(&self, addresses: &BTreeSet<IpAddr>, orders: &DesiredState) -> io::Result<Vec<v1::HandOver>> {
+        let is_local = |pod| orders.routes.get(&pod).is_some_and(|it| it.node == self.node);
+        self.state.time("conntrack", || hand_over::export(&self.netfilter, addresses, is_local))
     }
 
     /// The predecessor's tables serve until a leader has listed the Pods, unless somebody has removed the fence.
@@ -218,16 +243,22 @@ impl DataPlane {
     /// The order of the steps lets no packet meet an address before its connection and its mapping.
     fn realise(&mut self, orders: &mut DesiredState) -> io::Result<()> {
         let (state, was_settled) = (self.state.clone(), self.is_settled);
-        let repaired = |what, has_changed: bool| (was_settled && has_changed).then(|| state.repaired(what)).is_some();
+        let repaired = |what, has_changed: bool| {
+            if was_settled && has_changed {
+                state.repaired(what);
+            }
+        };
         let changes = self.route.changes();
         let ways =
             state.time("routes", || Routing::put(&self.route, &mut self.network, &self.node, &self.options, orders))?;
         repaired("routes", self.route.changes() != changes);
         let pooled = ways.exits.iter().filter(|(address, _)| orders.assignments[*address].epoch != 0);
         let links = self.check_links(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)).collect());
-        let exits = self.claims.claim(orders, &self.network, ways.exits);
+        let mut exits = self.claims.claim(orders, &self.network, ways.exits);
+        exits.retain(|address, _| self.is_leased || orders.assignments[address].epoch == 0);
         self.claims.send_frames(&self.lan, Instant::now(), |claim| claim.phase == Claim::PROBING);
-        let is_clear = |claim: &Claim| claim.phase == Phase::Clear;
+        let is_leased = self.is_leased;
+        let is_clear = |claim: &Claim| claim.phase == Phase::Clear && (is_leased || claim.epoch == 0);
         let taken: Vec<_> = self.claims.all.iter().filter(|(_, it)| is_clear(it)).map(|(it, _)| *it).collect();
         let failpoints = (!taken.is_empty()).then(|| self.failpoints.clone());
         let reach = |step| failpoints.iter().for_each(|it| it.reach(step));
@@ -238,12 +269,15 @@ impl DataPlane {
             reach("imported");
         }
 
+        self.swept.note_outdated(&self.netfilter, &plan)?;
         let (changes, mtu, deselected) =
             (self.netfilter.changes(), ways.tunnel.as_ref().ok(), self.swept.deselected(&plan));
         let write =
             |deselected| state.time("tables", || tables::write(&self.netfilter, &plan, mtu.copied(), deselected));
         let (was_missing, has_written) = (write(&deselected)?, self.netfilter.changes() != changes);
-        if repaired("tables", has_written) || was_missing {
+        // A flush also ends the lease, which is news.
+        if (was_settled && has_written) || (was_missing && state.pods.borrow().is_some()) {
+            state.repaired("tables");
             self.swept.doubt();
         }
         if has_written {
@@ -256,7 +290,7 @@ impl DataPlane {
             self.failpoints.reach("unmapped");
         }
 
-        let pooled = plan.leased().filter(|_| self.is_leased).map(|it| (it, plan.exits[&it].link)).collect();
+        let pooled = plan.leased().map(|it| (it, plan.exits[&it].link)).collect();
         repaired("addresses", state.time("addresses", || self.claims.install(&self.route, &self.network, &pooled))?);
         reach("addressed");
         self.claims.all.values_mut().filter(|claim| is_clear(claim)).for_each(Claim::announce);

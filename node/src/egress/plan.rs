@@ -79,11 +79,6 @@ impl<'a> Plan<'a> {
         Plan { options, orders, network, exits, pods, internal, lans, near, uplinks }
     }
 
-    /// Whether new connections from unknown sources wait for the leader's word.
-    pub fn holds_unknown_pods(&self) -> bool {
-        self.orders.awaits_pods && !self.options.drops_unknown_pods
-    }
-
     /// The link of this index, if it is an uplink and a bridge.
     pub fn bridge_at(&self, index: u32) -> Option<&'a Link> {
         self.network.links.get(&index).filter(|it| it.kind == "bridge" && self.uplinks.contains(&it.name))

@@ -125,6 +125,7 @@ impl LeaderSession {
     pub async fn run(mut self, mut inputs: Inputs) -> io::Result<()> {
         let (mut heartbeat, mut probe) = (Instant::now(), Instant::now());
         while self.stopping.is_none_or(|(since, _)| since.elapsed() < FAREWELL) {
+            let lapse = self.fence.lease_end().filter(|_| self.is_leased);
             let order = async {
                 if let Some(stream) = &mut self.stream { stream.leader.order().await } else { pending().await }
             };
@@ -151,6 +152,7 @@ impl LeaderSession {
                     heartbeat = Instant::now() + self.lease().map_or(HEARTBEAT, |lease| HEARTBEAT.min(lease / 6));
                     self.tick().map(|()| true)
                 }
+                () = sleep_until(lapse.unwrap_or(heartbeat).into()), if lapse.is_some() => Ok(false),
                 order = order => order.map(|order| self.take(order)),
                 () = sleep_until(probe.into()) => {
                     probe = Instant::now() + PROBE;

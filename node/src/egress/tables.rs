@@ -28,7 +28,7 @@ pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &BTre
     transaction.update(&fence::checks(&plan.fenced(), &plan.uplinks), &checks);
     let inet = Present::read(netlink, INET)?;
     let known: BTreeSet<_> = inet.addresses("pods").map(|(pod, _)| pod).collect();
-    let has_new_pods = plan.local_pods().any(|(pod, _)| !known.contains(&pod));
+    let new_pods = || plan.local_pods().map(|(pod, _)| pod).filter(|pod| !known.contains(pod));
     let was_missing = inet.is_empty();
     for (id, table, present) in [
         (INET, Some(plan.inet(mtu)), inet),
@@ -38,8 +38,8 @@ pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &BTre
         match table {
             Some(table) => {
                 transaction.update(&table, &present);
-                if id != TUNNEL && has_new_pods && plan.holds_unknown_pods() {
-                    transaction.refill(&ruleset::seen(id));
+                if id != TUNNEL {
+                    transaction.withdraw(&ruleset::seen(id, new_pods()));
                 }
             }
             None if present.is_empty() => {}

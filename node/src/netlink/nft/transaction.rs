@@ -105,6 +105,22 @@ impl Transaction {
         wanted.sets.iter().for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
     }
 
+    /// Removes these elements from their sets, whether or not the sets have them.
+    pub fn withdraw(&mut self, unwanted: &Table) {
+        for (name, set) in &unwanted.sets {
+            let all: Vec<_> = set.elements.iter().map(|(key, value)| element(key, value)).collect();
+            for part in all.chunks(ELEMENTS_MAX) {
+                self.push(
+                    unwanted.id,
+                    name,
+                    NLM_F_CREATE,
+                    NfTablesMessage::NewSetElement(list(unwanted.id, name, part)),
+                );
+            }
+            self.remove_elements(unwanted.id, name, set.elements.keys());
+        }
+    }
+
     pub fn remove_table(&mut self, id: TableId) {
         self.push(id, "", 0, NfTablesMessage::DeleteTable(table(id)));
     }

@@ -117,6 +117,7 @@ impl Lab {
         self.undo_changes();
         self.start_api_server();
         self.objects.heal();
+        self.replicas.set_options(&[]);
         self.revive();
         for node in self.replicas.nodes().iter().filter(|node| node.drained) {
             self.replicas.holdfast(&format!("undrain {}", node.name));

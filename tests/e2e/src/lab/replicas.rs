@@ -33,6 +33,8 @@ pub struct Replicas {
     runtime: Handle,
     /// What the former processes of each have printed.
     logs: [Vec<String>; 3],
+    /// Those beyond `OPTIONS`.
+    options: &'static [&'static str],
 }
 
 fn number(node: &str) -> Option<u8> {
@@ -44,7 +46,7 @@ impl Replicas {
         let environment = [("KUBECONFIG", kubeconfig.to_str().expect("text"))];
         let group = LocalCluster::start_at(ENDPOINTS.map(str::to_owned).to_vec(), &OPTIONS, &environment);
         let client = runtime.block_on(async { Client::new(ENDPOINTS) }).expect("endpoints").with_timeout(PATIENCE);
-        let mut replicas = Replicas { group, client, runtime, logs: [const { Vec::new() }; 3] };
+        let mut replicas = Replicas { group, client, runtime, logs: [const { Vec::new() }; 3], options: &[] };
         // A group starts all with the same options, but each needs a port of its own for metrics.
         replicas.kill_all();
         replicas.heal();
@@ -63,11 +65,19 @@ impl Replicas {
         }
     }
 
+    /// Restarts all with further options, unless they have these.
+    pub fn set_options(&mut self, options: &'static [&'static str]) {
+        if std::mem::replace(&mut self.options, options) != options {
+            self.kill_all();
+            self.heal();
+        }
+    }
+
     /// Starts those that are down, and waits until they are ready.
     pub fn heal(&mut self) {
         let down: Vec<usize> = (0..3).filter(|at| self.group.replicas[*at].is_none()).collect();
         for at in &down {
-            self.group.start_replica_with(*at, &["--metrics-listen", METRICS[*at]]);
+            self.group.start_replica_with(*at, &[&["--metrics-listen", METRICS[*at]], self.options].concat());
         }
         for at in down {
             self.group.replicas[at].as_mut().expect("it runs").line(|line| line.contains("\"ready\""));

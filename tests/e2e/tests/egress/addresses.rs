@@ -73,6 +73,8 @@ pub fn no_other_node_blocks_or_captures_a_static_address(lab: &mut Lab) {
 
     allow(lab, Some("node3"));
     expect_on(lab, None);
+    // node2 is the incumbent until it has reported that it has obeyed.
+    lab.agent(2).expect_renewals(3);
     allow(lab, None);
     lab.replicas.expect_obstacle(addresses[V4], "several Nodes have");
     lab.replicas.holdfast("drain node2");

@@ -87,6 +87,7 @@ pub fn a_node_that_passes_no_traffic_is_not_eligible(lab: &mut Lab) {
 }
 
 /// Gives node1 and node2 a second uplink, to the network 172.29.0.0/24. That of node2 is a bridge with another port.
+/// A macvlan link stands for its network card, because the agent takes a veth in a bridge for a Pod's.
 fn add_second_network(lab: &mut Lab) {
     // Otherwise the router would answer for the gateway on the first LAN, too.
     lab.set_sysctl(Router, "ipv4/conf/lan/arp_ignore", 1);
@@ -101,9 +102,10 @@ fn add_second_network(lab: &mut Lab) {
     }
     lab.change(
         Node(2),
-        "ip link add br1 up type bridge; ip link set eth1 master br1 up
+        "ip link add br1 up type bridge; ip link set eth1 up
+         ip link add nic link eth1 master br1 up type macvlan mode passthru
          ip link add guest master br1 up type veth peer name vm; ip link set vm up",
-        "ip link delete br1; ip link delete guest",
+        "ip link delete br1; ip link delete guest; ip link delete nic",
     );
     for (node, link) in [(1, "eth1"), (2, "br1")] {
         Node(node).shell(&format!(
@@ -147,7 +149,7 @@ pub fn only_nodes_with_a_working_link_to_its_network_serve_a_pool(lab: &mut Lab)
         on_router(1, "ip link set second1 down", "ip link set second1 up", &["carrier"]),
         strict,
         // The bridge keeps its carrier, by its other port.
-        on_router(2, "ip link set second2 down", "ip link set second2 up", &["carrier", "does not answer"]),
+        on_router(2, "ip link set second2 down", "ip link set second2 up", &["carrier"]),
     ] {
         routed.check(lab, fault);
     }

@@ -45,6 +45,22 @@ pub fn no_address_lapses_when_leaders_are_killed(lab: &mut Lab) {
     println!("{kills} leaders were killed, and the next one answered after {longest:.2?} at most");
 }
 
+pub fn a_lease_may_be_shorter_than_an_election(lab: &mut Lab) {
+    lab.replicas.set_options(&["--egress-lease=1s"]);
+    lab.expect_sessions();
+    lab.main_egress_on(2);
+    lab.expect_witnesses(&NODES);
+    // The witnesses are recorded anew for this lease, and all replicas vote by then.
+    lab.agent(2).expect_renewals(18);
+    let (flows, placed, before) = (Flows::to_partner(&SELECTED), lab.replicas.placements(), lapses(lab, 2));
+    let leader = lab.replicas.group.leader();
+    lab.replicas.kill(leader);
+    lab.agent(2).expect_extensions(1);
+    lab.agent(2).expect_renewals(1);
+    flows.expect_no_loss();
+    assert_eq!((lapses(lab, 2), lab.replicas.placements()), (before, placed));
+}
+
 /// The leader is the one that lives on, so it has to stop renewing by itself.
 pub fn without_a_quorum_addresses_are_dropped_or_kept(lab: &mut Lab) {
     let keepers = [Pod(1, 'b'), Pod(3, 'b')];

@@ -77,6 +77,7 @@ fn main() -> ExitCode {
     ];
     let failover: &[Case<Lab>] = &[
         case!(leases::no_address_lapses_when_leaders_are_killed),
+        case!(leases::a_lease_may_be_shorter_than_an_election),
         case!(leases::without_a_quorum_addresses_are_dropped_or_kept),
         case!(leases::a_kept_address_is_not_taken_while_its_node_answers),
         case!(leases::placements_stay_when_half_of_the_agents_vanish),

@@ -13,8 +13,6 @@ use holdfast_e2e::lab::{Lab, uplink};
 
 /// The promise is 200 ms. This has slack for a busy machine, and is too short for a periodic check.
 const REPAIR: Duration = Duration::from_millis(1_500);
-/// The default `--mark-mask`.
-const MARK_MASK: u32 = 0x7f;
 
 enum Habit {
     /// On all Nodes it marks the Pods' packets, sets sysctls, and adds an `ip rule` for its mark.
@@ -38,7 +36,7 @@ const DELETE_ROUTES: &str = "for family in -4 -6; do ip $family route flush tabl
 const DELETE_ADDRESSES: &str = "ip address delete 10.88.200.1/32 dev eth0; ip address delete fd88::e:1/128 dev eth0";
 
 /// node2 is the Egress Node.
-const NEIGHBOURS: [(&str, Habit); 12] = [
+const NEIGHBOURS: [(&str, Habit); 14] = [
     ("Calico", Habit::Marks { mark: 0x0001_0000, sysctls: &[("ipv4/conf/all/rp_filter", 1)], rule: None }),
     (
         "Calico with WireGuard",
@@ -57,6 +55,9 @@ const NEIGHBOURS: [(&str, Habit); 12] = [
         },
     ),
     ("Cilium with the cluster ID 125", Habit::Marks { mark: 0x7d, sysctls: &[], rule: None }),
+    // These are the agent's neutral mark, and the one that it routes into the tunnel.
+    ("Cilium with the cluster ID 126", Habit::Marks { mark: 0x7e, sysctls: &[], rule: None }),
+    ("Cilium with the cluster ID 127", Habit::Marks { mark: 0x7f, sysctls: SRC_VALID_MARK, rule: None }),
     ("kube-vip", Habit::Marks { mark: 0x40, sysctls: &[], rule: None }),
     (
         "Tailscale",
@@ -109,13 +110,11 @@ pub fn their_marks_change_nothing_and_their_damage_is_repaired(lab: &mut Lab) {
     }
 }
 
-/// Traffic that is not an Egress's keeps its whole mark. That of an Egress keeps the bits outside the agent's mask.
+/// All traffic takes the way that it would without the mark, and keeps the mark.
 fn check_marks(lab: &mut Lab, mark: u32) {
     let between = |pod| OTHERS.into_iter().flat_map(move |to| [V4, V6].map(|family| Route::new(pod, to, family)));
     let within: Vec<(Route, IpAddr)> =
         SELECTED.into_iter().flat_map(between).map(|it| (it, it.connect().source)).collect();
-    let others = |family: usize| OTHERS.map(|pod| pod.addresses()[family].to_string()).join(", ");
-    let (four, six, outer, foreign) = (others(V4), others(V6), !MARK_MASK, mark & !MARK_MASK);
     let table = format!(
         "nft --file - <<< 'table inet neighbour {{
             counter marked {{ }}
@@ -130,11 +129,7 @@ fn check_marks(lab: &mut Lab, mark: u32) {
             }}
             chain compare {{
                 counter name marked
-                meta mark & {outer} != {foreign} counter name changed
-                meta mark != {mark} ct original ip saddr {{ {four} }} counter name changed
-                meta mark != {mark} ct original ip daddr {{ {four} }} counter name changed
-                meta mark != {mark} ct original ip6 saddr {{ {six} }} counter name changed
-                meta mark != {mark} ct original ip6 daddr {{ {six} }} counter name changed
+                meta mark != {mark} counter name changed
             }}
         }}'"
     );

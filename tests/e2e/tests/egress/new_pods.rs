@@ -37,7 +37,7 @@ fn select_jobs(lab: &Lab) {
 pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
     select_jobs(lab);
     let (listener, numbers) = (Route::of_many(1, PARTNER[V4]).listen(), (1..=PODS).collect::<Vec<_>>());
-    for (stranger, jobs) in (500..).zip(numbers.chunks(25)) {
+    for (stranger, jobs) in (500..).zip(numbers.chunks(50)) {
         for job in jobs {
             lab.objects.schedule_pod(&name(*job), MANY);
         }
