@@ -11,7 +11,8 @@ use super::desired_state::{DesiredState, by_address};
 
 /// Transactions may follow each other closely for this long. Then comes a gap.
 const BURST: Duration = Duration::from_secs(5);
-const GAP: Duration = Duration::from_secs(3);
+/// While the churn lasts, every third gap is long enough for a very large dump or a very busy Node.
+const GAPS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(3), Duration::from_secs(9)];
 /// How long unknown sources are still held back after the last awaited Pod. The next one then costs no transaction.
 const LINGER: Duration = Duration::from_secs(10);
 
@@ -23,6 +24,8 @@ pub struct Backlog {
     lingers_until: Option<Instant>,
     /// The first and the last transaction since the last gap.
     burst: Option<(Instant, Instant)>,
+    /// Which gap is next.
+    gap: usize,
 }
 
 impl Backlog {
@@ -48,7 +51,9 @@ impl Backlog {
         let hold_ends = self.lingers_until.filter(|_| desired.awaits_pods && !self.awaits_pods);
         let wanted = if self.orders.is_empty() { hold_ends?.max(now) } else { now };
         match self.burst {
-            Some((first, last)) if !self.is_urgent && wanted >= first + BURST => Some(wanted.max(last + GAP)),
+            Some((first, last)) if !self.is_urgent && wanted >= first + BURST => {
+                Some(wanted.max(last + GAPS[self.gap]))
+            }
             _ => Some(wanted),
         }
     }
@@ -60,7 +65,12 @@ impl Backlog {
     }
 
     pub fn note_transaction(&mut self, now: Instant) {
-        let first = self.burst.filter(|(_, last)| now < *last + GAP).map_or(now, |(first, _)| first);
+        let quiet = self.burst.map_or(Duration::MAX, |(_, last)| now - last);
+        let first = self.burst.filter(|_| quiet < GAPS[self.gap]).map_or(now, |(first, _)| first);
+        if first == now {
+            let has_waited = quiet < GAPS[self.gap] + Duration::from_secs(1);
+            self.gap = if has_waited { (self.gap + 1) % GAPS.len() } else { 0 };
+        }
         self.burst = Some((first, now));
     }
 }
@@ -93,11 +103,14 @@ mod tests {
     #[test]
     fn churn_leaves_gaps_and_a_change_of_selection_waits_for_none() {
         let times = |order: &dyn Fn(u32) -> v1::NodeOrder| {
-            applied(140, |tenth| Some(order(tenth))).into_iter().map(|(tenth, _)| tenth).collect::<Vec<_>>()
+            applied(300, |tenth| Some(order(tenth))).into_iter().map(|(tenth, _)| tenth).collect::<Vec<_>>()
         };
-        assert_eq!(times(&|tenth| route(tenth, false)), (0..50).chain(79..129).collect::<Vec<_>>());
+        assert_eq!(
+            times(&|tenth| route(tenth, false)),
+            (0..50).chain(79..129).chain(158..208).chain(297..300).collect::<Vec<_>>()
+        );
         let with_change = times(&|tenth| if tenth == 60 { route(0, true) } else { route(tenth, false) });
-        assert_eq!(with_change, (0..50).chain([60]).chain(90..140).collect::<Vec<_>>());
+        assert_eq!(with_change, (0..50).chain([60]).chain(90..140).chain(169..219).collect::<Vec<_>>());
     }
 
     #[test]

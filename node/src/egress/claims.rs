@@ -53,11 +53,14 @@ impl Claims {
     }
 
     /// Begins a claim for each new address. Returns the exits of those that may be installed.
+    ///
+    /// Without a lease, no address of a pool is installed, probed for or announced.
     pub fn claim(
         &mut self,
         orders: &DesiredState,
         network: &Network,
         exits: BTreeMap<IpAddr, Result<Exit, String>>,
+        is_leased: bool,
     ) -> BTreeMap<IpAddr, Exit> {
         let (now, mut clear) = (Instant::now(), BTreeMap::new());
         for (address, exit) in exits {
@@ -66,14 +69,15 @@ impl Claims {
             let phase = if orders.hand_overs.contains_key(&address) { Phase::Clear } else { Claim::PROBING };
             let claim = self.all.entry(address).or_insert_with(|| Claim::new(epoch, phase, now));
             let link = exit.as_ref().ok().and_then(|exit| network.links.get(&exit.link));
-            claim.interface = link.filter(|_| epoch != 0).map(|link| link.name.clone());
+            claim.interface = link.filter(|_| epoch != 0 && is_leased).map(|link| link.name.clone());
             match exit {
                 Err(why) => claim.obstruct(why, now),
                 Ok(exit) => {
                     if epoch == 0 && !claim.is_carried() {
                         claim.phase = Phase::Clear;
                     }
-                    clear.extend(claim.may_be_installed().then_some((address, exit)));
+                    let is_usable = claim.may_be_installed() && (epoch == 0 || is_leased);
+                    clear.extend(is_usable.then_some((address, exit)));
                 }
             }
         }

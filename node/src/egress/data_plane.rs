@@ -154,7 +154,7 @@ impl DataPlane {
             }
             self.gateways.probe(&self.lan, now);
             // Every answer that came before now is heard, so a claim that is clear now had none.
-            if self.claims.send_frames(&self.lan, now, |_| true) {
+            if self.is_leased && self.claims.send_frames(&self.lan, now, |_| true) {
                 self.failpoints.reach("probed");
                 (self.is_settled, pass_due) = (false, now);
             }
@@ -218,6 +218,7 @@ impl DataPlane {
         if let Some(hand_overs) = self.suspended.take_if(|_| self.is_leased) {
             orders.add(v1::NodeOrder { hand_overs, ..v1::NodeOrder::default() });
         } else if !self.is_leased && self.suspended.is_none() {
+            self.claims.all.values_mut().for_each(|claim| claim.interface = None);
             // This does not wait for a transaction.
             self.claims.install(&self.route, &Network::read(&self.route)?, &BTreeSet::new())?;
             let hosted = self.claims.all.iter().filter(|(_, it)| it.is_carried() && it.epoch != 0).map(|(it, _)| *it);
@@ -254,8 +255,7 @@ impl DataPlane {
         repaired("routes", self.route.changes() != changes);
         let pooled = ways.exits.iter().filter(|(address, _)| orders.assignments[*address].epoch != 0);
         let links = self.check_links(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)).collect());
-        let mut exits = self.claims.claim(orders, &self.network, ways.exits);
-        exits.retain(|address, _| self.is_leased || orders.assignments[address].epoch == 0);
+        let exits = self.claims.claim(orders, &self.network, ways.exits, self.is_leased);
         self.claims.send_frames(&self.lan, Instant::now(), |claim| claim.phase == Claim::PROBING);
         let is_leased = self.is_leased;
         let is_clear = |claim: &Claim| claim.phase == Phase::Clear && (is_leased || claim.epoch == 0);

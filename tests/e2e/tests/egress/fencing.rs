@@ -1,7 +1,7 @@
 //! Faults at every step of an agent, while the observer asks and the Pods of all Nodes send.
 //!
 //! By default each fault comes once, in a random order and on a random Node.
-//! A soak makes 500.
+//! A soak makes 500, or as many as `HOLDFAST_FAULTS` says.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -83,7 +83,8 @@ fn all_faults() -> Vec<Fault> {
 
 pub fn random_faults_never_give_an_address_two_nodes(lab: &mut Lab) {
     let mut faults = all_faults();
-    let count = if soak() { 500 } else { faults.len() };
+    let asked = std::env::var("HOLDFAST_FAULTS").map(|it| it.parse().expect("HOLDFAST_FAULTS is a number"));
+    let count = if soak() { asked.unwrap_or(500) } else { faults.len() };
     let mut random = StdRng::seed_from_u64(seed());
     faults.shuffle(&mut random);
     lab.main_egress_on(1);

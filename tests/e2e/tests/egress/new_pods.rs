@@ -64,10 +64,11 @@ pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
         for job in jobs {
             lab.objects.delete(Kind::Pod, &name(*job));
         }
-        // Nothing is awaited any more, so the hold ends before its time.
-        to_outside(stranger).expect_udp_source(MANY.usual_sources()[V4]);
-        assert!(scheduled.elapsed() < HOLD, "the hold ended after {:?}", scheduled.elapsed());
     }
+    // Nothing is awaited any more, so the hold of another source ends before its time.
+    let began = Instant::now();
+    to_outside(600).expect_udp_source(MANY.usual_sources()[V4]);
+    assert!(began.elapsed() < HOLD, "the hold ended after {:?}", began.elapsed());
 }
 
 /// The Pod never gets an address, and the agent is gone, so only the kernel can end the hold.

@@ -69,7 +69,7 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
     lab.change(Node(2), &format!("timeout 60 iptables-nft-restore < {file}"), "nft delete table ip nat");
     let save = || {
         let began = Instant::now();
-        let saved = Node(2).shell("timeout 25 iptables-nft-save -t nat | grep -c '^:KUBE-SVC-' || true");
+        let saved = Node(2).shell("timeout 70 iptables-nft-save -t nat | grep -c '^:KUBE-SVC-' || true");
         assert_eq!(saved.trim(), SERVICES.to_string(), "iptables-save has not ended in {:?}", began.elapsed());
         began.elapsed()
     };
