@@ -77,7 +77,9 @@ fn excluded<'a>(
     let slots: Vec<_> = slots.take(needed).collect();
     if slots.len() == needed {
         // The next pool must not count on the same room.
-        slots.into_iter().for_each(|node| *loads.entry(node).or_default() += 1);
+        for node in slots {
+            *loads.entry(node).or_default() += 1;
+        }
         unfit.append(&mut cordoned);
     }
     unfit

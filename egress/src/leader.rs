@@ -168,7 +168,7 @@ impl Term {
             Event::Received { node, report: Some(report), .. } if self.knows(&node) => self.hear(node, *report),
             Event::Received { node, .. } => self.close(&node),
             Event::Describe(answer) => {
-                drop(answer.send(self.shown.describe(&self.gateway, &self.sessions, &self.health)))
+                drop(answer.send(self.shown.describe(&self.gateway, &self.sessions, &self.health)));
             }
             Event::Explain { pod, destination, answer } => {
                 let Term { decided, routes, health, shown: states, .. } = &*self;
@@ -302,7 +302,7 @@ impl Term {
             let generation = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
             let (lease, key) = (millis(self.gateway.options.lease), rand::random());
             let blank = WitnessSet { generation, lease, key, members: Vec::new() };
-            let row = || witnesses.propose(agents, &self.decided, &self.health.isolated(now), blank, now);
+            let mut row = || witnesses.propose(agents, &self.decided, &self.health.isolated(now), &blank, now);
             self.recorder.offer(Rows::Witnesses, || row().map(Action::PutWitnesses));
         }
     }

@@ -203,7 +203,7 @@ impl WitnessSets {
         agents: &BTreeMap<Name, Agent>,
         decided: &Placements,
         isolated: &BTreeSet<Name>,
-        blank: WitnessSet,
+        blank: &WitnessSet,
         now: Instant,
     ) -> Option<Witnesses> {
         if self.proposed.is_some() || self.is_in_doubt || now < self.changed + CHANGE_PAUSE {
@@ -218,7 +218,7 @@ impl WitnessSets {
         let may_add = self.needed.is_none() && sets.len() < Witnesses::SETS_MAX;
         if may_add && !current.map_or(members.is_empty(), fits) {
             let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
-            sets.push(WitnessSet { generation, members, ..blank });
+            sets.push(WitnessSet { generation, members, ..*blank });
         }
         self.proposed = Some(sets).filter(|sets| *sets != self.sets);
         Some(Witnesses { cluster: self.cluster, sets: self.proposed.clone()? })

@@ -223,7 +223,7 @@ impl World {
             machine.orders.extend(self.leader.order(&machine.name, false, self.now));
         }
         let blank = WitnessSet { generation: 1, lease: 3_000, key: rand::random(), members: Vec::new() };
-        let row = self.leader.witnesses.propose(&self.leader.agents, &self.decided, &BTreeSet::new(), blank, self.now);
+        let row = self.leader.witnesses.propose(&self.leader.agents, &self.decided, &BTreeSet::new(), &blank, self.now);
         self.witness_entry = row.or(self.witness_entry.take());
         standings
     }

@@ -109,7 +109,7 @@ pub fn grants(carried: &Epochs, lengths: Lengths, secret: &Secret) -> Table {
     commands.extend([Command::Grant.rule().goto("grant"), Rule::any().discard()]);
     table.chain("commands", None, commands);
     let granted = SLOTS.map(|it| Rule::any().is(SLOT, it.to_be_bytes()).insert(Constant(it), "granted", None));
-    let revoked = SLOTS.map(|it| Rule::any().is_not(SLOT, it.to_be_bytes()).remove(Constant(it), "granted"));
+    let revoked = SLOTS.map(|it| Rule::any().differs(SLOT, it.to_be_bytes()).remove(Constant(it), "granted"));
     table.chain("grant", None, granted.chain(revoked).chain([Rule::any().discard()]));
     table.chain("loopback", Some(Hook::Egress("lo".to_owned())), [command_rule(secret)]);
     table

@@ -56,8 +56,8 @@ impl Plan<'_> {
     pub(super) fn route_by(&self, class: RouteClass) -> Vec<Rule> {
         let (mask, neutral) = (self.options.mark_mask, self.options.mark(RouteClass::DIRECT));
         let save = Rule::any().lacks_mark(mask, neutral).jump("save-mark");
-        let mark = Rule::any().set_mark(mask, self.options.mark(class));
-        if class == RouteClass::DIRECT { Vec::new() } else { vec![save, mark] }
+        let steer = Rule::any().set_mark(mask, self.options.mark(class));
+        if class == RouteClass::DIRECT { Vec::new() } else { vec![save, steer] }
     }
 
     /// A match for each mark that the agent sets. The neutral one is first, so that no mark is saved twice.

@@ -91,7 +91,7 @@ impl Rule {
         self.load(field).compare(Operator::Equal, value)
     }
 
-    pub fn is_not(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
+    pub fn differs(self, field: Field, value: impl Into<Vec<u8>>) -> Rule {
         self.load(field).compare(Operator::NotEqual, value)
     }
 

@@ -128,7 +128,9 @@ impl Transaction {
     fn replace_rules(&mut self, id: TableId, chain: &str, rules: &[Rule]) {
         let attributes = vec![RuleAttribute::Table(id.name()), RuleAttribute::Chain(chain.to_owned())];
         self.push(id, chain, 0, NfTablesMessage::DeleteRule(RuleMessage { attributes }));
-        rules.iter().for_each(|rule| self.append_rule(id, chain, rule));
+        for rule in rules {
+            self.append_rule(id, chain, rule);
+        }
     }
 
     pub fn append_rule(&mut self, id: TableId, chain: &str, rule: &Rule) {

@@ -16,7 +16,7 @@ pub mod uplink;
 pub mod verdict;
 pub mod wait;
 
-use std::fs;
+use std::fs::{self, File};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -49,6 +49,8 @@ pub struct Lab {
     /// The ledger's revision when the observer's frames were last taken.
     judged: u64,
     directory: PathBuf,
+    /// Each case of the labs that run side by side has a shared lock on this.
+    kernel: File,
     /// The scripts that undo what [`Lab::change`] has done.
     undo: Vec<(Host, String)>,
     control_plane: ControlPlane,
@@ -83,6 +85,7 @@ impl Fixture for Lab {
             pristine: NODES.map(|node| Host::Node(node).shell("./show")),
             agents: NODES.map(Agent::of),
             judged: 0,
+            kernel: File::create(directory.with_file_name("kernel.lock")).expect("a lock file"),
             directory,
             undo: Vec::new(),
             control_plane,
@@ -95,9 +98,11 @@ impl Fixture for Lab {
     fn run(&mut self, (name, function): Case<Lab>) {
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             self.heal();
+            self.kernel.lock_shared().expect("locks");
             function(self);
             self.judge();
         }));
+        self.kernel.unlock().expect("unlocks");
         if let Err(panic) = outcome {
             self.diagnose(name);
             self.reset_nodes();
@@ -130,6 +135,16 @@ impl Lab {
         self.observer.ask_every(Observer::PAUSE);
         self.judged = self.replicas.revision();
         self.observer.take();
+    }
+
+    /// Runs something between two cases of the other labs.
+    ///
+    /// Whoever waits for the commit mutex of one namespace holds the lock of nfnetlink, which all namespaces share.
+    pub fn alone<T>(&mut self, work: impl FnOnce(&mut Lab) -> T) -> T {
+        self.kernel.lock().expect("locks");
+        let result = work(self);
+        self.kernel.lock_shared().expect("locks");
+        result
     }
 
     /// Runs a script on a host. [`Lab::undo_changes`] or the next case runs `undo`.

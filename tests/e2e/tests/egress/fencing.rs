@@ -194,7 +194,7 @@ impl Run<'_> {
                 return None;
             }
             Fault::Outage(partition) => return self.outage(partition, victim),
-            Fault::LongTransaction { is_cut_off } => return self.long_transaction(victim, is_cut_off),
+            Fault::LongTransaction { is_cut_off } => return lab.alone(|lab| long_transaction(lab, victim, is_cut_off)),
             Fault::Flush { is_cut_off } => return self.flush(victim, is_cut_off),
             Fault::RecreateUplink => return Some(self.recreate_uplink(victim)),
             Fault::CutOffTheGroup => Cut::off_the_group(victim),
@@ -250,24 +250,6 @@ impl Run<'_> {
             assert_eq!(lab.agent(victim).count("lease_lapses", ""), lapses, "the witnesses keep the lease alive");
         }
         lost
-    }
-
-    fn long_transaction(&mut self, victim: u8, is_cut_off: bool) -> Option<SystemTime> {
-        let lab = &mut *self.lab;
-        if !is_cut_off {
-            let lapses = lab.agent(victim).count("lease_lapses", "");
-            hold_commit_mutex(victim, LEASE);
-            assert_eq!(lab.agent(victim).count("lease_lapses", ""), lapses, "a renewal needs no transaction");
-            return None;
-        }
-        // The agent gets its session back while it cannot commit the removal of the addresses that it has lost.
-        std::thread::scope(|scope| {
-            scope.spawn(|| hold_commit_mutex(victim, 2 * LEASE));
-            let cut = Cut::off_the_group(victim);
-            let lost = lab.expect_takeover(victim);
-            cut.mend();
-            Some(lost)
-        })
     }
 
     fn flush(&mut self, victim: u8, is_cut_off: bool) -> Option<SystemTime> {
@@ -328,4 +310,23 @@ impl Run<'_> {
             }
         }
     }
+}
+
+fn long_transaction(lab: &mut Lab, victim: u8, is_cut_off: bool) -> Option<SystemTime> {
+    if !is_cut_off {
+        let lapses = lab.agent(victim).count("lease_lapses", "");
+        hold_commit_mutex(victim, LEASE);
+        assert_eq!(lab.agent(victim).count("lease_lapses", ""), lapses, "a renewal needs no transaction");
+        return None;
+    }
+    // The agent gets its session back while it cannot commit the removal of the addresses that it has lost.
+    std::thread::scope(|scope| {
+        scope.spawn(|| hold_commit_mutex(victim, 2 * LEASE));
+        let cut = Cut::off_the_group(victim);
+        // The next Node cannot take over before the end, because all Nodes share this kernel's lock of nfnetlink.
+        lab.replicas.expect_session(victim, "none");
+        let lost = SystemTime::now();
+        cut.mend();
+        Some(lost)
+    })
 }

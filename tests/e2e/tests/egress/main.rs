@@ -71,7 +71,6 @@ fn main() -> ExitCode {
         case!(explain::the_list_and_the_status_count_the_selected_pods),
         case!(transactions::a_node_whose_state_does_not_change_commits_none),
         case!(transactions::pod_churn_does_not_starve_iptables_save),
-        case!(transactions::a_long_foreign_one_loses_no_packet),
         case!(neighbours::their_marks_change_nothing_and_their_damage_is_repaired),
         case!(scale::many_egresses_rest_and_fail_over),
     ];
@@ -87,6 +86,7 @@ fn main() -> ExitCode {
         case!(outages::a_node_that_is_cut_off_during_an_outage_loses_its_addresses),
         case!(outages::a_node_that_misses_the_end_of_an_outage_loses_its_addresses),
         case!(outages::with_most_witnesses_dead_an_address_waits_for_an_operator),
+        case!(transactions::a_long_foreign_one_loses_no_packet),
         case!(fencing::random_faults_never_give_an_address_two_nodes),
         // The replicas' watches back off after this, which would delay a later case.
         case!(outages::a_leader_elected_without_the_api_server_keeps_traffic_going),

@@ -122,7 +122,7 @@ pub fn a_long_foreign_one_loses_no_packet(lab: &mut Lab) {
     lab.main_egress_on(2);
     let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
     let lapses = lab.agent(2).count("lease_lapses", "");
-    let held = hold_commit_mutex(2, LEASE + Duration::from_secs(1));
+    let held = lab.alone(|_| hold_commit_mutex(2, LEASE + Duration::from_secs(1)));
     println!("another program held the commit mutex for {held:.1?}");
     lab.agent(2).expect_renewals(2);
     flows.expect_no_loss();
