@@ -21,6 +21,8 @@ const MEMBERS_MIN: usize = 2;
 /// The least time between two changes of the sets, and between two roll calls that ask for the same.
 const CHANGE_PAUSE: Duration = Duration::from_secs(1);
 const CALL_PAUSE: Duration = Duration::from_millis(250);
+/// An agent that reports or answers nothing for this long counts as silent.
+const SILENCE: Duration = Duration::from_secs(1);
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// What an agent has reported on its latest stream.
@@ -28,6 +30,7 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 struct Testimony {
     identity: Identity,
     is_open: bool,
+    heard: Instant,
     /// It is `None` for an agent of an earlier release. Its successor cannot vouch before a leader has heard it.
     report: Option<v1::WitnessReport>,
     /// Since when it has not vouched, and since when it has the generation of its report.
@@ -104,6 +107,7 @@ impl WitnessSets {
             let testimony = Testimony {
                 identity: identity.clone(),
                 is_open: true,
+                heard: now,
                 report,
                 quiet_since: now,
                 generation_since: now,
@@ -121,7 +125,7 @@ impl WitnessSets {
         it.generation_since = if has_moved_on { now } else { it.generation_since };
         let received = report.as_ref().map_or(0, |it| it.received);
         it.answered = it.called.take_if(|(number, _)| received >= *number).map(|(_, at)| at).or(it.answered);
-        it.report = report;
+        (it.report, it.heard) = (report, now);
     }
 
     /// A set that an agent has from before this cluster.
@@ -169,24 +173,25 @@ impl WitnessSets {
 
     /// The moments at which no lease ran that this member had vouched for.
     fn quiet_span(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<RangeInclusive<Instant>> {
-        match self.source(set, member)? {
+        match self.source(set, member, now)? {
             Source::Agent(it) if it.report.is_none() => Some(it.quiet_since + longest_lease(set)..=now),
             Source::Agent(it) => Some(it.quiet_since + longest_lease(set)..=it.answered?),
             Source::Gone(since) => Some(since + longest_lease(set)..=now),
         }
     }
 
-    /// An agent that still reports outweighs an operator's word that its Node is gone.
-    fn source(&self, set: &WitnessSet, member: &Witness) -> Option<Source<'_>> {
+    /// An agent that still reports outweighs an operator's word that its Node is gone. An open stream does not.
+    fn source(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<Source<'_>> {
         let testimony = self.testimonies.get(&member.node).filter(|it| it.identity.boot == member.boot);
         let gone = self.gone.get(&(set.generation, member.node.clone()));
-        let gone = gone.filter(|_| testimony.is_none_or(|it| !it.is_open));
-        gone.copied().map(Source::Gone).or(testimony.map(Source::Agent))
+        let heard = testimony.map(|it| it.heard);
+        let gone = gone.filter(|_| heard.is_none_or(|at| now > at + SILENCE));
+        gone.map(|since| Source::Gone(heard.unwrap_or(*since).max(*since))).or(testimony.map(Source::Agent))
     }
 
     /// Whether no majority of a set has been able to vouch for longer than a lease, or ever will be.
     fn is_retired(&self, set: &WitnessSet, now: Instant) -> bool {
-        let left = set.members.iter().filter_map(|member| match self.source(set, member)? {
+        let left = set.members.iter().filter_map(|member| match self.source(set, member, now)? {
             Source::Agent(it) => {
                 it.report.as_ref().is_none_or(|it| it.generation > set.generation).then_some(it.generation_since)
             }
@@ -299,10 +304,10 @@ impl WitnessSets {
     pub fn remedy(&self, now: Instant) -> String {
         let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
         let is_silent = |source: Option<Source>| {
-            source.is_none_or(|it| matches!(it, Source::Agent(it) if !it.is_open || it.called.is_some_and(|(_, at)| now > at + CHANGE_PAUSE)))
+            source.is_none_or(|it| matches!(it, Source::Agent(it) if !it.is_open || it.called.is_some_and(|(_, at)| now > at + SILENCE)))
         };
         let silent: BTreeSet<_> =
-            members.filter(|(set, it)| is_silent(self.source(set, it))).map(|(_, it)| &*it.node).collect();
+            members.filter(|(set, it)| is_silent(self.source(set, it, now))).map(|(_, it)| &*it.node).collect();
         if silent.is_empty() {
             return "the witnesses have vouched for a lease just now".to_owned();
         }
