@@ -85,7 +85,9 @@ mod tests {
         let mut times = Vec::new();
         for tenth in 0..tenths {
             let now = start + Duration::from_millis(100) * tenth;
-            order(tenth).into_iter().for_each(|order| backlog.push(order, &desired, now));
+            if let Some(order) = order(tenth) {
+                backlog.push(order, &desired, now);
+            }
             if backlog.due(&desired, now).is_some_and(|due| due <= now) {
                 backlog.apply(&mut desired, now);
                 backlog.note_transaction(now);
