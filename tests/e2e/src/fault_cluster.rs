@@ -245,7 +245,8 @@ impl FaultCluster {
             let client = Client::with_access([address], &self.access).expect("a good endpoint").with_timeout(PATIENCE);
             let check = client.check(CheckRequest {}).await.expect("a replica that runs answers");
             assert_eq!(check.findings, Vec::<String>::new(), "{}", status.name);
-            assert_eq!(check.recomputed_digest, status.digest, "{}", status.name);
+            // A new cluster may have raised its version since the status.
+            assert_eq!(check.recomputed_digest, check.digest, "{}", status.name);
         }
         all
     }

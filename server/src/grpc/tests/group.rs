@@ -50,6 +50,9 @@ async fn group() -> Vec<Member> {
     let deadline = Instant::now() + Duration::from_secs(30);
     for member in &members {
         member.node.ready(deadline).await.expect("the group forms");
+        // This entry must not come in the middle of a test.
+        let is_raised = |_: &_| member.node.store().meta().rules == holdfast_statemachine::rules::NEWEST;
+        member.node.subscribe().wait_for(is_raised).await.expect("the cluster version is raised");
     }
     members
 }

@@ -53,7 +53,7 @@ pub struct Lab {
     kernel: File,
     /// The scripts that undo what [`Lab::change`] has done.
     undo: Vec<(Host, String)>,
-    control_plane: ControlPlane,
+    pub control_plane: ControlPlane,
     is_api_server_stopped: bool,
     _runtime: Runtime,
 }

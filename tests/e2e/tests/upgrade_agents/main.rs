@@ -17,6 +17,8 @@ use holdfast_test_support::{binary, command, run};
 
 /// Keeps the cluster at the version of the release, so that its replicas can be rolled back.
 const HOLD: &str = "settings set --rules-hold 1";
+/// Without this, a new cluster waits for the Lease of the former one to expire.
+const FREE_LEASE: [&str; 4] = ["delete", "lease/holdfast", "--namespace=kube-system", "--ignore-not-found"];
 
 fn main() -> ExitCode {
     let ipam: &[Case<Runtime>] = &[case!(async pods_keep_their_addresses_in_every_mix)];
@@ -37,6 +39,7 @@ async fn pods_keep_their_addresses_in_every_mix(runtime: &mut Runtime) {
     // This build has raised the version of the fixture's cluster, so the release founds another.
     runtime.replica.stop();
     fs::remove_dir_all(runtime.cluster.directory.join("standalone")).expect("removes");
+    runtime.cluster.kubectl(&FREE_LEASE).expect(0);
     runtime.restart_replica(&released(), &["--kubernetes=standalone"]);
     run(command().args(HOLD.split(' ')).args(["--endpoints", GROUP])).expect(0);
     let mut sandboxes: Vec<(String, String)> = Vec::new();
@@ -128,6 +131,7 @@ fn found_with_the_release(lab: &mut Lab) {
         lab.replicas.kill(at);
         fs::remove_dir_all(lab.replicas.group.data(at)).expect("removes");
     }
+    lab.control_plane.kubectl(&FREE_LEASE).expect(0);
     lab.replicas.group.binary = released();
     lab.heal();
     lab.replicas.holdfast(HOLD);
