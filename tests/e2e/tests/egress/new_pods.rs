@@ -75,10 +75,11 @@ pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
 pub fn the_hold_of_an_unknown_source_expires(lab: &mut Lab) {
     select_jobs(lab);
     lab.objects.schedule_pod(&name(1), MANY);
-    to_outside(500).expect_dropped();
+    // A source is held back only once, so no other case uses this one.
+    to_outside(700).expect_dropped();
     let held = Instant::now();
     lab.agent(2).kill();
-    to_outside(500).expect_udp_source(MANY.usual_sources()[V4]);
+    to_outside(700).expect_udp_source(MANY.usual_sources()[V4]);
     assert!(held.elapsed() < HOLD + AT_ONCE, "the source was held for {:?}", held.elapsed());
 }
 
