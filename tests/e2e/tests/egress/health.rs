@@ -12,6 +12,9 @@ use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
 use serde_json::json;
 
+/// An agent whose Egress IP has no carrier also withdraws after two seconds. The condition then only counts its Node.
+const NO_CARRIER: &[&str] = &["carrier", "NoAgent"];
+
 /// Something that keeps a Node from serving a pool.
 struct Fault {
     node: u8,
@@ -146,10 +149,10 @@ pub fn only_nodes_with_a_working_link_to_its_network_serve_a_pool(lab: &mut Lab)
         texts: &["rp_filter"],
     };
     for fault in [
-        on_router(1, "ip link set second1 down", "ip link set second1 up", &["carrier"]),
+        on_router(1, "ip link set second1 down", "ip link set second1 up", NO_CARRIER),
         strict,
         // The bridge keeps its carrier, by its other port.
-        on_router(2, "ip link set second2 down", "ip link set second2 up", &["carrier"]),
+        on_router(2, "ip link set second2 down", "ip link set second2 up", NO_CARRIER),
     ] {
         routed.check(lab, fault);
     }
