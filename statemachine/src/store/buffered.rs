@@ -42,7 +42,12 @@ impl BufferedTree {
     /// The keys and values in a range. This hands the pending writes to sled first.
     pub(crate) fn range<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Result<Iter<'_>, StoreError> {
         self.write_pending()?;
-        Ok(self.chunks.range(range))
+        Ok(self.written(range))
+    }
+
+    /// The keys and values in a range as sled has them, without the pending writes.
+    pub(crate) fn written<K: AsRef<[u8]>>(&self, range: impl RangeBounds<K>) -> Iter<'_> {
+        self.chunks.range(range)
     }
 
     /// See [`Chunks::last`], also for what may be removed meanwhile. This hands the pending writes to sled first.
@@ -124,6 +129,8 @@ mod tests {
         );
         let last = |key: &[u8]| tree.last_appended(b"a", key).unwrap().map(|(key, _)| key);
         assert_eq!([last(b"a0"), last(b"a4"), last(b"a9")], [None, Some("a3".into()), Some("a5".into())]);
+        let written: Vec<IVec> = tree.written("a".."b").map(|item| item.unwrap().0).collect();
+        assert_eq!(written, ["a1", "a3"].map(IVec::from));
         assert_eq!(tree.chunks.get(b"a5").unwrap(), None, "none of this has made sled write");
         let keys: Vec<IVec> = tree.range("a".."b").unwrap().map(|item| item.unwrap().0).collect();
         assert_eq!(keys, ["a3", "a5", "a5-part"].map(IVec::from));

@@ -13,6 +13,9 @@ use super::snapshot::{self, SnapshotInfo};
 use super::view::View;
 use crate::Revision;
 
+/// How many keys are read in one step. Entries wait while a step is merged with the old values, so it is short.
+const STEP_KEYS: usize = 256;
+
 /// A scan of everything that is stored, as of the entry at which the scan began. While it exists, the store sets old
 /// values aside for it.
 #[derive(Debug)]
@@ -21,6 +24,8 @@ pub struct SnapshotScan {
     view: Arc<Mutex<View>>,
     meta: Meta,
     revision: Revision,
+    /// Whether sled has all writes from before the scan. The scan needs no later ones.
+    is_written: bool,
 }
 
 impl SnapshotScan {
@@ -55,7 +60,13 @@ impl SnapshotScan {
     /// Appends the next stored keys and values to `items`, ascending. Returns `false` after the last.
     pub(crate) fn step(&mut self, items: &mut Vec<(IVec, IVec)>) -> Result<bool, StoreError> {
         let disk = shared(&self.store.disk);
-        lock(&self.view).step(&disk, items)
+        if !self.is_written {
+            disk.tree.write_pending()?;
+            self.is_written = true;
+        }
+        let from = lock(&self.view).next.clone();
+        let stored = disk.tree.written(from..).take(STEP_KEYS).collect::<Result<Vec<_>, _>>()?;
+        lock(&self.view).advance(stored, items)
     }
 }
 
@@ -74,6 +85,6 @@ impl Store {
         let view = Arc::new(Mutex::new(View::new(&meta, self.options.aside_bytes)));
         lock(&self.views).push(Arc::clone(&view));
         let revision = meta.history.last();
-        SnapshotScan { store: Arc::clone(self), view, meta, revision }
+        SnapshotScan { store: Arc::clone(self), view, meta, revision, is_written: false }
     }
 }

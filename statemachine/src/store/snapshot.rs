@@ -37,7 +37,7 @@ const BLOCK_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A snapshot's file is synced after every so many bytes. A sync of the log on the same disk waits for what is being
 /// written, which would otherwise be the whole file.
-pub const SYNC_BYTES: usize = 1 << 20;
+pub const SYNC_BYTES: usize = 256 << 10;
 
 /// The state of a store that a snapshot has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

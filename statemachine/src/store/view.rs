@@ -4,19 +4,20 @@
 //! the old values of the keys that the reader has not reached yet (copy-on-write).
 //! [`Options::aside_bytes`](super::Options::aside_bytes) bounds the saved data. New history records have new keys,
 //! which the reader skips by revision.
+//!
+//! A write saves the old values before sled gets the new ones. Whatever the reader finds in sled is thus either
+//! unchanged or overridden by a saved value, so it reads sled without a lock that entries would wait for.
 
 use std::collections::BTreeMap;
 
 use sled::IVec;
 
-use super::disk::Disk;
+use super::chunks::Item;
 use super::error::StoreError;
 use super::key::{ROWS, TRAIL, revision_of};
 use super::meta::Meta;
 use crate::Revision;
 
-/// How many keys are read in one step. Entries have to wait for a step, so it is short.
-const STEP_KEYS: usize = 256;
 /// About how many bytes an entry of a map takes beside its key and value.
 const ENTRY_BYTES: usize = 64;
 
@@ -24,7 +25,7 @@ const ENTRY_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct View {
     /// All keys before this one are read.
-    next: Vec<u8>,
+    pub(super) next: Vec<u8>,
     /// Changes from this revision on are newer than what the reader reads.
     history_end: Revision,
     /// The old values of keys from `next` on that were changed since the reader began. `None` for a key that was not
@@ -78,23 +79,17 @@ impl View {
         revision_of(key).is_some_and(|revision| revision >= self.history_end)
     }
 
-    /// Appends the next keys and values to `items`, ascending. Returns `false` after the last.
-    pub(super) fn step(&mut self, disk: &Disk, items: &mut Vec<(IVec, IVec)>) -> Result<bool, StoreError> {
+    /// Appends the next keys and values to `items`, ascending. `stored` has the first that sled had from `next` on, at
+    /// any time since the reader began. Returns `false` after the last.
+    pub(super) fn advance(&mut self, stored: Vec<Item>, items: &mut Vec<Item>) -> Result<bool, StoreError> {
         if self.replaced {
             return Err(StoreError::SnapshotReplaced);
         }
         if self.bytes > self.allowed {
             return Err(StoreError::SnapshotOverrun { bytes: self.bytes, allowed: self.allowed });
         }
-        let mut found = BTreeMap::new();
-        let mut last = None;
-        for item in disk.tree.range(&self.next[..]..)?.take(STEP_KEYS) {
-            let (key, value) = item?;
-            if !self.later(&key) {
-                found.insert(key.clone(), value);
-            }
-            last = Some(key);
-        }
+        let last = stored.last().map(|(key, _)| key.clone());
+        let mut found: BTreeMap<IVec, IVec> = stored.into_iter().filter(|(key, _)| !self.later(key)).collect();
         let mut behind = std::mem::take(&mut self.aside);
         if let Some(last) = &last {
             self.next = [&last[..], &[0]].concat();

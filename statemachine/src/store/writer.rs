@@ -16,12 +16,21 @@ pub(super) struct Writer {
     failed: bool,
     /// Keys and values of the rows that the entry touched, one after the other.
     bytes: Vec<u8>,
-    /// Where in `bytes` the key and the value of each row end. A row that is gone has no value.
-    ends: Vec<(usize, Option<usize>)>,
+    rows: Vec<EncodedRow>,
     pub(super) buffer: Vec<u8>,
     pub(super) feed: Feed,
     /// The digests as of the last write.
     pub(super) kinds: KindDigests,
+}
+
+/// Where a row is in [`Writer::bytes`].
+#[derive(Debug)]
+struct EncodedRow {
+    key_end: usize,
+    /// `None` if the row is gone.
+    value_end: Option<usize>,
+    /// Whether it was not there before the entry, so that sled need not be searched for its old value.
+    is_fresh: bool,
 }
 
 impl Writer {
@@ -52,12 +61,13 @@ impl Writer {
     /// Encodes the rows that the entry touched, as they are now.
     pub(super) fn encode_rows(&mut self, ledger: &Ledger, applied: &Applied) -> Result<(), StoreError> {
         self.bytes.clear();
-        self.ends.clear();
+        self.rows.clear();
         for key in &applied.touched {
             encode_key(key, &mut self.bytes);
             let key_end = self.bytes.len();
             let there = ledger.tables().encode_row(key, &mut self.bytes).map_err(unwritable(key))?;
-            self.ends.push((key_end, there.then_some(self.bytes.len())));
+            let value_end = there.then_some(self.bytes.len());
+            self.rows.push(EncodedRow { key_end, value_end, is_fresh: applied.fresh.contains(key) });
         }
         Ok(())
     }
@@ -65,11 +75,11 @@ impl Writer {
     /// Adds the encoded rows to the batch, and updates the store's own record.
     pub(super) fn stage_rows(&mut self, staged: &mut StagedBatch<'_>, meta: &mut Meta) -> Result<(), StoreError> {
         let mut start = 0;
-        for (key_end, value_end) in &self.ends {
+        for EncodedRow { key_end, value_end, is_fresh } in &self.rows {
             let key = &self.bytes[start..*key_end];
             let value = value_end.map(|end| &self.bytes[*key_end..end]);
             start = value_end.unwrap_or(*key_end);
-            let old = staged.disk.value(key)?;
+            let old = if *is_fresh { None } else { staged.disk.value(key)? };
             if old.as_deref() == value {
                 continue;
             }

@@ -1,15 +1,38 @@
-//! Previews that run concurrently with entries, and the measurement of how long the ledger stays locked.
+//! The ledger in its store: new rows, previews that run concurrently with entries, and how long the ledger stays locked.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_statemachine::command::PutSettings;
-use holdfast_statemachine::{Action, Change, Command, PoolKind, Rejection, Source};
+use holdfast_statemachine::command::{Grant, PutSettings};
+use holdfast_statemachine::{Action, Change, Command, Key, PoolKind, Rejection, Source};
 
-use crate::fixture::{apply_all, entry, grant, open, put_pool, release};
+use crate::fixture::{address, apply_all, entry, grant, open, put_pool, release};
 
 fn command(action: Action) -> Command {
     Command { source: Source::Api, only_in_term: None, action }
+}
+
+/// The store does not look for the old value of a fresh row, so a wrong answer would leave that value in the digest.
+#[test]
+fn a_row_is_fresh_only_if_it_was_absent_before_the_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Arc::new(open(dir.path()));
+    apply_all(&store, &[entry(1, vec![put_pool(PoolKind::IpPool, 0)])]);
+    let take = |owner: &str| {
+        let Action::Grant(any) = grant(owner, 0) else { unreachable!("it makes this command") };
+        Action::Grant(Grant { addresses: vec![address(9)], ..any })
+    };
+    for (index, actions, is_fresh) in [
+        (2, vec![take("a"), release("a"), take("b")], true),
+        (3, vec![release("b"), take("c")], false),
+        (4, vec![release("c")], false),
+        (5, vec![take("d")], true),
+    ] {
+        let applied = store.apply(&entry(index, actions), b"").unwrap();
+        assert!(applied.outcomes.iter().all(Result::is_ok), "{:?}", applied.outcomes);
+        assert_eq!(applied.fresh.contains(&Key::Grant(address(9))), is_fresh, "entry {index}");
+        assert_eq!(store.check().unwrap(), store.meta());
+    }
 }
 
 #[test]
