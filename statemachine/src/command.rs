@@ -415,6 +415,8 @@ pub enum Extended {
         /// At most [`Extended::ADDRESSES_MAX`] addresses, which no pool gives.
         addresses: Vec<IpAddr>,
     },
+    /// An Egress whose addresses go to different zones: R11.44.
+    ZonalEgress(PutEgress),
 }
 
 impl Extended {

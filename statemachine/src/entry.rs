@@ -76,7 +76,7 @@ pub enum Action {
     Pin(Pin),
     /// Ends a pin; moves nothing.
     Unpin(Unpin),
-    /// Evens out the Nodes' load by a bounded number of moves.
+    /// Moves the IPs of zonal Egresses apart and evens out the Nodes' load, by a bounded number of moves.
     Rebalance(Rebalance),
     /// Changes settings; those not named stay.
     PutSettings(PutSettings),
@@ -108,8 +108,8 @@ pub enum Action {
     PutWitnesses(Witnesses),
     /// Sets the pools for which Nodes are not eligible, since cluster version 2. Only a leader proposes it.
     PutExclusions(PutExclusions),
-    /// Declares a pool with exclusions, or a Node with addresses, since cluster version 2. The commands that it extends
-    /// keep their layout, so that older logs stay readable.
+    /// Declares a pool with exclusions, a Node with addresses or a zonal Egress, since cluster version 2. The commands
+    /// that it extends keep their layout, so that older logs stay readable.
     Extended(Extended),
     /// Another host answered a probe for a Pod's address, since cluster version 2.
     Decline(Decline),
@@ -134,6 +134,7 @@ impl Action {
         match self {
             Action::Extended(Extended::Pool { put, .. }) => Cow::Owned(Action::PutPool(put.clone())),
             Action::Extended(Extended::Node { put, .. }) => Cow::Owned(Action::PutNode(put.clone())),
+            Action::Extended(Extended::ZonalEgress(put)) => Cow::Owned(Action::PutEgress(put.clone())),
             _ => Cow::Borrowed(self),
         }
     }
@@ -148,7 +149,7 @@ impl Action {
             Action::ReleaseRetained(release) => release.id.to_string(),
             Action::Grant(grant) => grant.owner.reference().to_string(),
             Action::ReleaseGrant(release) => release.owner.to_string(),
-            Action::PutEgress(put) => put.name.to_string(),
+            Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => put.name.to_string(),
             Action::DeleteEgress(delete) => delete.name.to_string(),
             Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => put.name.to_string(),
             Action::DeleteNode(delete) => delete.name.to_string(),

@@ -19,7 +19,7 @@ use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
     OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
-use crate::row::{NodeAddresses, PoolExclusions, RunningRow};
+use crate::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use crate::session::{ExclusionRow, Life, Liveness, Session};
 use crate::settings::{Policy, Settings};
 use crate::witness::Witnesses;
@@ -262,6 +262,8 @@ row_kinds! {
     23 NodeAddresses(Name) node_addresses: NodeAddresses in BTreeMap;
     /// What bound Pods run with, since cluster version 2.
     24 Running((StatefulSetId, u32)) running: RunningRow in BTreeMap;
+    /// The zonal Egresses, since cluster version 2.
+    25 EgressSpread(Name) egress_spreads: EgressSpread in BTreeMap;
 }
 
 impl Tables {

@@ -17,7 +17,7 @@ use crate::row::{
     AdoptionRow, AgentRow, AttachmentRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
     OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow,
 };
-use crate::row::{NodeAddresses, PoolExclusions, RunningRow};
+use crate::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
 use crate::witness::Witnesses;
@@ -96,6 +96,7 @@ layouts! {
     PoolExclusions: 2;
     NodeAddresses: 2;
     RunningRow: 2;
+    EgressSpread: 2;
 }
 
 /// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 3.

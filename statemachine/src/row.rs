@@ -268,6 +268,13 @@ pub struct EgressRest {
     pub text: Name,
 }
 
+/// What the addresses of an Egress are spread over, besides Nodes: R11.44. Most Egresses have no such row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EgressSpread {
+    /// The zones of the Nodes.
+    Zones,
+}
+
 /// One item of an Egress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressItemRow {

@@ -38,11 +38,18 @@ pub fn avoids_conflicts(in_force: Rules) -> bool {
     in_force >= 2
 }
 
+/// From cluster version 2 on, an Egress can be zonal: R11.44.
+pub fn knows_zones(in_force: Rules) -> bool {
+    in_force >= 2
+}
+
 /// Adapts an action to a cluster version. Every Node has addresses, so below cluster version 2 it is declared without
-/// them. A pool keeps its exclusions and is refused, because somebody asked for them.
+/// them, and a zonal Egress works wherever its addresses are. A pool keeps its exclusions and is refused, because
+/// somebody asked for them.
 pub fn fitted(action: Action, in_force: Rules) -> Action {
     match action {
         Action::Extended(Extended::Node { put, .. }) if !avoids_conflicts(in_force) => Action::PutNode(put),
+        Action::Extended(Extended::ZonalEgress(put)) if !knows_zones(in_force) => Action::PutEgress(put),
         action => action,
     }
 }
@@ -66,6 +73,7 @@ pub fn gate(action: &Action, in_force: Rules) -> Result<(), Rejection> {
     let what = match action {
         Action::Extended(Extended::Pool { .. }) => "PutPool with exclusions",
         Action::Extended(Extended::Node { .. }) => "PutNode with addresses",
+        Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
         _ => action.name(),
     };
     Err(Rejection::NotYet { what: what.into(), needs, in_force })
@@ -126,6 +134,7 @@ impl Action {
             Action::PutExclusions(_) => ("PutExclusions", 2),
             Action::Extended(Extended::Pool { .. }) => ("PutPool", 2),
             Action::Extended(Extended::Node { .. }) => ("PutNode", 2),
+            Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress", 2),
             Action::Decline(_) => ("Decline", 2),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => ("Remark", 3),

@@ -221,7 +221,7 @@ pub fn declared(action: &Action) -> Option<ObjectId> {
     Some(match action {
         Action::PutPool(it) | Action::Extended(Extended::Pool { put: it, .. }) => ObjectId::Pool(it.pool.clone()),
         Action::Reserve(it) => ObjectId::Reservation(it.id.clone()),
-        Action::PutEgress(it) => ObjectId::Egress(it.name.clone()),
+        Action::PutEgress(it) | Action::Extended(Extended::ZonalEgress(it)) => ObjectId::Egress(it.name.clone()),
         Action::PutNode(it) | Action::Extended(Extended::Node { put: it, .. }) => ObjectId::Node(it.name.clone()),
         _ => return None,
     })

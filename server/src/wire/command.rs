@@ -25,7 +25,7 @@ macro_rules! mirrored {
 
             fn to_message(&self) -> $theirs {
                 type Message = $theirs;
-                Message { $($field: self.$field.to_message().into(),)* $($extra: Vec::new())? }
+                Message { $($field: self.$field.to_message().into(),)* $($extra: <_>::default())? }
             }
 
             fn from_message(message: $theirs) -> Result<$ours, Invalid> {
@@ -85,6 +85,9 @@ macro_rules! actions {
                 match required("action", message.action)? {
                     v1::command::Action::PutPool(it) if !it.exclude.is_empty() => pool_excluding(it).within("put_pool"),
                     v1::command::Action::PutNode(it) if !it.addresses.is_empty() => node_at(it).within("put_node"),
+                    v1::command::Action::PutEgress(it) if it.zonal => {
+                        Wire::from_message(it).within("put_egress").map(Extended::ZonalEgress).map(Action::Extended)
+                    }
                     $(v1::command::Action::$action(it) => Wire::from_message(it).within($field).map(Action::$action),)*
                 }
             }
@@ -125,7 +128,7 @@ mirrored! {
     ReleaseGrant = v1::ReleaseGrant { owner by set, uid by name_or_empty, revision }
     PutEgress = v1::PutEgress {
         name, uid by name_or_empty, created, plural, items, rest by |rest| Ok(Name::from(rest))
-    }
+    } + zonal
     EgressItem = v1::EgressItem { pool, address }
     DeleteEgress = v1::DeleteEgress { name, uid by name_or_empty }
     PutNode = v1::PutNode { name, uid by name_or_empty, labels, ready, capacity, kubelet by kubelet } + addresses
@@ -147,6 +150,7 @@ fn extended(extended: &Extended) -> v1::command::Action {
         Extended::Node { put, addresses } => {
             v1::command::Action::PutNode(v1::PutNode { addresses: addresses.to_message(), ..put.to_message() })
         }
+        Extended::ZonalEgress(put) => v1::command::Action::PutEgress(v1::PutEgress { zonal: true, ..put.to_message() }),
     }
 }
 

@@ -130,9 +130,10 @@ mod any_action {
 
     fn put_egress() -> BoxedStrategy<Action> {
         let item = (of(name()), of(address())).prop_map(|(pool, address)| EgressItem { pool, address });
-        (name(), uid(), any::<(Option<i64>, bool)>(), vec(item, 0..3), text())
-            .prop_map(|(name, uid, (created, plural), items, rest)| {
-                Action::PutEgress(PutEgress { name, uid, created, plural, items, rest })
+        (name(), uid(), any::<(Option<i64>, bool, bool)>(), vec(item, 0..3), text())
+            .prop_map(|(name, uid, (created, plural, is_zonal), items, rest)| {
+                let put = PutEgress { name, uid, created, plural, items, rest };
+                if is_zonal { Action::Extended(Extended::ZonalEgress(put)) } else { Action::PutEgress(put) }
             })
             .boxed()
     }

@@ -9,7 +9,7 @@ use super::refusals::malformed;
 use super::{Ledger, grants};
 use crate::adopt::{Adopt, AdoptItem, AdoptedBy};
 use crate::change::Event;
-use crate::command::{Grant, Owner, PodOwner, PutSettings, Retention};
+use crate::command::{Extended, Grant, Owner, PodOwner, PutSettings, Retention};
 use crate::conflict::{Conflict, ConflictReason};
 use crate::entry::Action;
 use crate::holder::Holder;
@@ -68,6 +68,7 @@ impl Ledger {
             Action::Reserve(_)
             | Action::Grant(_)
             | Action::PutEgress(_)
+            | Action::Extended(Extended::ZonalEgress(_))
             | Action::ReleaseRetained(_)
             | Action::Attach(_)
                 if self.adopting() =>

@@ -15,7 +15,7 @@ use crate::conflict::{Conflict, ConflictReason};
 use crate::holder::Holder;
 use crate::object::{ObjectId, PoolId, PoolKind, Source};
 use crate::outcome::{Outcome, Rejection};
-use crate::row::{CreationKey, EgressItemRow, EgressRest, EgressRow};
+use crate::row::{CreationKey, EgressItemRow, EgressRest, EgressRow, EgressSpread};
 use crate::stamp::Stamp;
 use crate::waiting::Waiting;
 
@@ -95,8 +95,27 @@ fn declared(item: &EgressItemRow, kept: bool) -> EgressItemRow {
 }
 
 impl Ledger {
-    pub(super) fn put_egress(&mut self, source: &Source, put: &PutEgress) -> Result<Outcome, Rejection> {
+    /// R10.12, R11.44
+    pub(super) fn put_egress(
+        &mut self,
+        source: &Source,
+        put: &PutEgress,
+        is_zonal: bool,
+    ) -> Result<Outcome, Rejection> {
+        let (name, revision) = (&put.name, self.now.revision);
         self.declare_egress(source, put, &[], self.has_budget())?;
+        if self.tables().egress_spreads().contains_key(name) == is_zonal {
+            return Ok(Outcome::default());
+        }
+        if is_zonal {
+            self.put(name.clone(), EgressSpread::Zones);
+        } else {
+            self.remove::<EgressSpread>(name);
+        }
+        if let Some(row) = self.tables().egresses().get(name).filter(|_| self.now.revision == revision).cloned() {
+            let stamp = self.emit(Event::Put(ObjectId::Egress(name.clone())));
+            self.put(name.clone(), EgressRow { stamp, ..row });
+        }
         Ok(Outcome::default())
     }
 
@@ -381,6 +400,7 @@ impl Ledger {
         self.emit(Event::Deleted(ObjectId::Egress(name.clone())));
         let Some(row) = self.remove::<EgressRow>(name) else { return };
         self.remove::<EgressRest>(name);
+        self.remove::<EgressSpread>(name);
         for item in &row.items {
             if let Some(address) = item.granted() {
                 self.free_item(address);

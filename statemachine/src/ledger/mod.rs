@@ -134,6 +134,8 @@ pub struct Applied {
     pub changes: Vec<Change>,
     /// The rows that were put or removed. [`Tables::row`] gives what is to be stored of each.
     pub touched: BTreeSet<Key>,
+    /// Those of them that were not there before the entry.
+    pub fresh: BTreeSet<Key>,
 }
 
 /// Rows that cannot be a ledger's.
@@ -186,10 +188,10 @@ impl Ledger {
             self.state.commit();
         }
         self.finish();
-        let touched = self.state.take_touched();
+        let (touched, fresh) = (self.state.take_touched(), self.state.take_fresh());
         #[cfg(debug_assertions)]
         self.assert_touched(&touched);
-        Applied { outcomes, changes: std::mem::take(&mut self.changes), touched }
+        Applied { outcomes, changes: std::mem::take(&mut self.changes), touched, fresh }
     }
 
     /// All rows, for reading.
@@ -303,7 +305,7 @@ impl Ledger {
             Action::ReleaseRetained(release) => self.release_retained(release),
             Action::Grant(grant) => self.grant_running(source, grant),
             Action::ReleaseGrant(release) => self.release_grant(source, release),
-            Action::PutEgress(put) => self.put_egress(source, put),
+            Action::PutEgress(put) => self.put_egress(source, put, false),
             Action::DeleteEgress(delete) => self.delete_egress(source, delete),
             Action::PutNode(put) => self.put_node_at(source, put, &[]),
             Action::DeleteNode(delete) => self.delete_node(source, delete),
@@ -328,6 +330,7 @@ impl Ledger {
             Action::PutExclusions(put) => self.put_exclusions(put),
             Action::Extended(Extended::Pool { put, exclude }) => self.put_pool_excluding(source, put, exclude),
             Action::Extended(Extended::Node { put, addresses }) => self.put_node_at(source, put, addresses),
+            Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.decline(decline),
             #[cfg(feature = "next-rules")]
             Action::Remark(_) => Ok(Outcome::default()),

@@ -248,7 +248,7 @@ impl Ledger {
         self.put(address, row);
     }
 
-    /// R12.10, R12.13, R12.14
+    /// R12.10, R12.13, R12.14, R12.19
     pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> Result<Outcome, Rejection> {
         if !(1..=MAX_MOVES).contains(&rebalance.max_moves) {
             let allowed = format!("1 to {MAX_MOVES}");
@@ -259,12 +259,30 @@ impl Ledger {
         if let Some(at) = rebalance.at.filter(|at| *at < changed) {
             return Err(Rejection::PlacementsChanged { at, changed });
         }
-        let decisions = self.state.scheduler_mut().rebalance(rebalance.max_moves);
+        let (mut decisions, mut left) = (Vec::new(), rebalance.max_moves);
+        for address in self.zonal_addresses() {
+            if left > 0
+                && let Some(decision) = self.state.scheduler_mut().leave_taken_zone(address)
+            {
+                decisions.push(decision);
+                left -= 1;
+            }
+        }
+        decisions.extend(self.state.scheduler_mut().rebalance(left));
         let moves = self.realise(decisions, false, None);
         if !moves.is_empty() {
             self.place_now();
         }
         Ok(Outcome { moves, ..Outcome::default() })
+    }
+
+    /// The placed addresses of zonal Egresses, the one that was placed last first. Of two in one zone, that is the one
+    /// that an outage has displaced, and its Pods keep it when it returns.
+    fn zonal_addresses(&self) -> Vec<IpAddr> {
+        let tables = self.tables();
+        let zonal = tables.placements().iter().filter(|(_, row)| tables.egress_spreads().contains_key(&row.egress));
+        let by_age: BTreeSet<_> = zonal.map(|(address, row)| (row.stamp.revision, *address)).collect();
+        by_age.into_iter().rev().map(|(_, address)| address).collect()
     }
 
     /// A placement pass that is part of the command in progress: R11.19, R11.22.

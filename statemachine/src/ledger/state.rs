@@ -21,6 +21,8 @@ pub(super) struct State {
     journal: Vec<(Key, Option<Row>)>,
     /// The keys of rows changed by the entry in progress.
     touched: BTreeSet<Key>,
+    /// Those of them that had no row before the entry.
+    fresh: BTreeSet<Key>,
 }
 
 /// A point to which the command in progress can be taken back.
@@ -84,7 +86,10 @@ impl State {
 
     /// Ends the command in progress. It cannot be taken back any more.
     pub(super) fn commit(&mut self) {
-        for (key, _) in self.journal.drain(..) {
+        for (key, old) in self.journal.drain(..) {
+            if old.is_none() && !self.touched.contains(&key) {
+                self.fresh.insert(key.clone());
+            }
             self.touched.insert(key);
         }
         self.derived.waiters.commit();
@@ -93,6 +98,11 @@ impl State {
     /// The keys of the rows changed since the last call.
     pub(super) fn take_touched(&mut self) -> BTreeSet<Key> {
         std::mem::take(&mut self.touched)
+    }
+
+    /// Those of them that had no row at the last call.
+    pub(super) fn take_fresh(&mut self) -> BTreeSet<Key> {
+        std::mem::take(&mut self.fresh)
     }
 
     fn note(&mut self, key: Key, old: Option<Row>) {

@@ -25,6 +25,7 @@ mod place;
 mod recompute;
 mod ring;
 mod slab;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -34,6 +35,7 @@ pub use self::address::AddressInput;
 pub use self::decision::Decision;
 pub use self::explanation::Explanation;
 pub use self::node::NodeInput;
+pub use self::zones::zone;
 
 use self::address::{Address, Egress, Order, Pool};
 use self::node::{LARGEST_CAPACITY, Node, RingKey};
@@ -53,6 +55,8 @@ pub struct Scheduler {
     policy: Policy,
     default_capacity: u32,
     unready_share: u32,
+    /// The Egresses whose addresses go to different zones, with or without an address.
+    zonal: BTreeSet<Name>,
     nodes: Slab<Node>,
     node_ids: BTreeMap<Name, u32>,
     pools: Slab<Pool>,
@@ -92,6 +96,7 @@ impl Scheduler {
             policy,
             default_capacity: default_capacity.min(LARGEST_CAPACITY),
             unready_share: Settings::DEFAULT.unready_share,
+            zonal: BTreeSet::new(),
             nodes: Slab::new(),
             node_ids: BTreeMap::new(),
             pools: Slab::new(),
@@ -206,15 +211,26 @@ impl Scheduler {
         siblings.iter().filter(|other| **other != address).filter_map(|other| self.addresses[*other].node).collect()
     }
 
-    /// The Node to which an address without one goes: R11.13, R11.14, R11.16.
+    /// The Node to which an address without one goes: R11.13, R11.14, R11.16, R11.43.
     fn choose(&self, address: u32) -> Option<u32> {
+        self.choose_outside(address, &self.taken_zones(address), self.policy)
+            .or_else(|| self.choose_outside(address, &[], self.policy))
+    }
+
+    /// The Node that a policy chooses of those outside of these zones.
+    fn choose_outside(&self, address: u32, zones: &[&Name], policy: Policy) -> Option<u32> {
         let ring = &self.rings[self.ring_of(address)?];
-        let key = self.addresses[address].key;
-        let passed = self.sibling_nodes(address);
-        if self.policy != Policy::Spread {
-            return ring.first(key, &passed);
+        let is_outside = |node: u32| !self.is_in(node, zones);
+        // To ask each Node is much shorter than a walk along the ring that finds none.
+        if !zones.is_empty() && !ring.with_room().any(is_outside) {
+            return None;
         }
-        ring.least(key, &passed, &self.nodes).or_else(|| ring.least(key, &[], &self.nodes))
+        let key = self.addresses[address].key;
+        let find = |passed: &[u32]| {
+            let wanted = |node: u32| is_outside(node) && !passed.contains(&node);
+            if policy == Policy::Spread { ring.least(key, wanted, &self.nodes) } else { ring.first(key, wanted) }
+        };
+        find(&self.sibling_nodes(address)).or_else(|| find(&[]))
     }
 
     /// Puts an address without a Node on one.

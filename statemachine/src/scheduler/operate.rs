@@ -73,7 +73,7 @@ impl Scheduler {
         })
     }
 
-    /// The Node to which an address can move, if it is movable: R12.11.
+    /// The Node to which an address can move, if it is movable: R12.11, R12.18.
     fn lighter(&self, address: u32, own: u32) -> Option<u32> {
         let ring = &self.rings[self.ring_of(address)?];
         let enough = self.nodes[own].load().checked_sub(2)?;
@@ -81,14 +81,15 @@ impl Scheduler {
             return None;
         }
         let (key, passed) = (self.addresses[address].key, self.sibling_nodes(address));
-        let mut to = ring.least(key, &passed, &self.nodes);
+        let zones = Some(self.taken_zones(address)).filter(|zones| !self.is_in(own, zones)).unwrap_or_default();
+        let mut to = ring.least(key, |node| !self.is_in(node, &zones) && !passed.contains(&node), &self.nodes);
         if to.is_none() && passed.contains(&own) {
-            to = ring.least(key, &[], &self.nodes);
+            to = ring.least(key, |node| !self.is_in(node, &zones), &self.nodes);
         }
         to.filter(|to| self.nodes[*to].load() <= enough)
     }
 
-    fn relocate(&mut self, address: u32, to: u32, why: MoveReason) -> Decision {
+    pub(super) fn relocate(&mut self, address: u32, to: u32, why: MoveReason) -> Decision {
         let from = self.addresses[address].node.map(|node| self.nodes[node].name.clone());
         self.stale = true;
         match self.detach(address) {

@@ -125,20 +125,22 @@ impl Ring {
         }
     }
 
-    /// The first Node with room from this key on. Nodes in `passed` only count if there is no other.
-    pub fn first(&self, key: u32, passed: &[u32]) -> Option<u32> {
+    /// The Nodes that a search can find.
+    pub fn with_room(&self) -> impl Iterator<Item = u32> {
+        self.levels.used().flat_map(|level| self.levels.at(level)).map(|seat| self.members[*seat].node)
+    }
+
+    /// The first Node with room from this key on that is `wanted`.
+    pub fn first(&self, key: u32, wanted: impl Fn(u32) -> bool) -> Option<u32> {
         if self.levels.is_empty() {
             return None;
         }
-        let other = |seat: u32| !passed.contains(&self.members[seat].node);
-        let seat = if passed.is_empty() { None } else { self.circle.first(key, other) };
-        seat.or_else(|| self.circle.first(key, |_| true)).map(|seat| self.members[seat].node)
+        self.circle.first(key, |seat| wanted(self.members[seat].node)).map(|seat| self.members[seat].node)
     }
 
-    /// The Node with room that hosts the fewest addresses. Of several, it is the first from this key on. Nodes in
-    /// `passed` do not count.
-    pub fn least(&self, key: u32, passed: &[u32], nodes: &Slab<Node>) -> Option<u32> {
-        let seat = self.levels.used().find_map(|level| self.first_at(level, key, passed, nodes))?;
+    /// The `wanted` Node with room that hosts the fewest addresses. Of several, it is the first from this key on.
+    pub fn least(&self, key: u32, wanted: impl Fn(u32) -> bool, nodes: &Slab<Node>) -> Option<u32> {
+        let seat = self.levels.used().find_map(|level| self.first_at(level, key, &wanted, nodes))?;
         Some(self.members[seat].node)
     }
 
@@ -147,9 +149,11 @@ impl Ring {
         self.levels.used().next()
     }
 
-    fn first_at(&self, level: u32, key: u32, passed: &[u32], nodes: &Slab<Node>) -> Option<u32> {
+    fn first_at(&self, level: u32, key: u32, wanted: impl Fn(u32) -> bool, nodes: &Slab<Node>) -> Option<u32> {
         let list = self.levels.at(level);
-        let wanted = |seat: u32| self.members[seat].load == level && !passed.contains(&self.members[seat].node);
+        let wanted = |seat: u32| self.members[seat].load == level && wanted(self.members[seat].node);
+        // This ends at the first wanted Node, and saves the walk if a whole level is in a zone that is taken.
+        list.iter().find(|seat| wanted(**seat))?;
         // A walk along the ring meets a Node of this level after about `len / list` Nodes. If this level has only a
         // few, it is shorter to compute the distance of each.
         if list.len() * list.len() * 4 < self.levels.len() {
@@ -235,7 +239,8 @@ mod tests {
         for passed in [&[][..], &[0, 40]] {
             for key in (0..4_096_u32).map(|i| i << 20).chain([u32::MAX]) {
                 let wanted = |seat: u32| ring.members[seat].load == 0 && !passed.contains(&ring.members[seat].node);
-                assert_eq!(ring.first_at(0, key, passed, &nodes), ring.circle.first(key, wanted), "{key}");
+                let found = ring.first_at(0, key, |node| !passed.contains(&node), &nodes);
+                assert_eq!(found, ring.circle.first(key, wanted), "{key}");
             }
         }
     }

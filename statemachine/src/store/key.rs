@@ -112,6 +112,7 @@ mod tests {
             Just(Key::Witnesses(())),
             any_name().prop_map(Key::Exclusion),
             any_name().prop_map(Key::NodeAddresses),
+            any_name().prop_map(Key::EgressSpread),
             (any_name(), any_name(), any_name())
                 .prop_map(|(node, container, interface)| Key::Attachment(AttachmentId { node, container, interface })),
         ]

@@ -21,7 +21,7 @@ use holdfast_statemachine::row::{
     LostPod, LostRow, NodeRow, OrdinalRow, Pending, PlacementRow, PodRef, Policy, PoolId, PoolKind, PoolRow, PoolUse,
     PoolUser, PoolWork, ReservationRow, Retained, RetiredRow, Settings, Stamp,
 };
-use holdfast_statemachine::row::{NodeAddresses, PoolExclusions, RunningRow};
+use holdfast_statemachine::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use holdfast_statemachine::session::{ExclusionRow, Liveness, PutExclusions, PutSessions, Session, SessionState};
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 use holdfast_statemachine::{Action, Barred, Command, Entry, Family, Key, Name, Range, Row, Withheld};
@@ -40,12 +40,12 @@ variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::Pool
     Key::Grant(..), Key::Cooling(..), Key::Reservation(..), Key::Ordinal(..), Key::Egress(..), Key::EgressRest(..),
     Key::Placement(..), Key::Node(..), Key::Adoption(..), Key::PoolWork(..), Key::Lost(..), Key::Agent(..),
     Key::Attachment(..), Key::Liveness(..), Key::Session(..), Key::Witnesses(..), Key::Exclusion(..),
-    Key::PoolExclusions(..), Key::NodeAddresses(..), Key::Running(..));
+    Key::PoolExclusions(..), Key::NodeAddresses(..), Key::Running(..), Key::EgressSpread(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
     Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
     Row::Attachment(..), Row::Liveness(..), Row::Session(..), Row::Witnesses(..), Row::Exclusion(..),
-    Row::PoolExclusions(..), Row::NodeAddresses(..), Row::Running(..));
+    Row::PoolExclusions(..), Row::NodeAddresses(..), Row::Running(..), Row::EgressSpread(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -217,6 +217,7 @@ pub fn keys() -> Vec<Key> {
         Key::PoolExclusions(ip_pool()),
         Key::NodeAddresses(n("node-1")),
         Key::Running((set(), 1)),
+        Key::EgressSpread(n("out")),
     ]
 }
 
@@ -367,6 +368,7 @@ pub fn rows() -> Vec<Row> {
         Row::PoolExclusions(PoolExclusions { ranges: vec![range()] }),
         Row::NodeAddresses(NodeAddresses { addresses: vec![v4(), v6()] }),
         Row::Running(RunningRow { uid: n("u1"), addresses: vec![v4(), v6()] }),
+        Row::EgressSpread(EgressSpread::Zones),
     ]
 }
 
@@ -525,6 +527,14 @@ fn later_actions() -> Vec<Action> {
             },
             addresses: vec![v4(), v6()],
         }),
+        Action::Extended(Extended::ZonalEgress(PutEgress {
+            name: n("out"),
+            uid: n("u"),
+            created: None,
+            plural: true,
+            items: vec![EgressItem { pool: Some(n("out")), address: None }],
+            rest: n("{}"),
+        })),
         Action::Decline(Decline { node: n("node-1"), pod: pod(), address: v4(), mac: n("02:00:00:00:00:01") }),
     ]
 }

@@ -86,6 +86,9 @@ fn rows_go_together(rows: &Rows) -> Held {
                 prop_assert!(!rest.text.is_empty(), "Egress {name} has an empty rest");
             }
             (Key::PoolExclusions(id), _) => prop_assert!(rows.contains_key(&Key::Pool(id.clone())), "{id} is gone"),
+            (Key::EgressSpread(name), _) => {
+                prop_assert!(rows.contains_key(&Key::Egress(name.clone())), "Egress {name} is gone");
+            }
             (Key::NodeAddresses(node), _) => {
                 prop_assert!(rows.contains_key(&Key::Node(node.clone())), "{node} is gone");
             }

@@ -24,6 +24,7 @@ mod loss;
 mod sessions;
 mod stories;
 mod tenants;
+mod zones;
 
 use attachments::{of_agent, sandboxes};
 use conflicts::conflicts;
@@ -31,6 +32,7 @@ use loss::{lose_pod, loss};
 use sessions::{gateway, put_exclusions, put_sessions, put_witnesses};
 use stories::{adoption, outage, rotation, succession};
 use tenants::{labels, release_retained, tenants};
+use zones::zones;
 
 /// Milliseconds after the entry before, and the commands.
 pub type Step = (Millis, Vec<Command>);
@@ -97,7 +99,8 @@ pub fn history(batch: usize) -> BoxedStrategy<Vec<Step>> {
     // These stories are drawn beside the others, so that they make none of them rarer.
     let attached = option::weighted(0.35, (sandboxes(batch), any::<prop::sample::Index>()));
     let carried = option::weighted(0.2, (gateway(batch), any::<prop::sample::Index>()));
-    let withheld = option::weighted(0.3, (conflicts(batch), any::<prop::sample::Index>()));
+    let withheld =
+        option::weighted(0.4, (prop_oneof![3 => conflicts(batch), 1 => zones(batch)], any::<prop::sample::Index>()));
     (prelude(), vec(step, 1..40), attached, carried, story(), story(), withheld)
         .prop_map(|(mut all, mut steps, attached, carried, one, other, withheld)| {
             for (story, at) in attached.into_iter().chain(carried).chain(withheld).chain(one).chain(other) {
@@ -488,6 +491,7 @@ fn put_node() -> BoxedStrategy<Action> {
         .prop_map(|(name, uid, zone, os, ready, capacity, kubelet)| {
             let mut labels: std::collections::BTreeMap<Name, Name> = std::collections::BTreeMap::new();
             labels.insert("zone".into(), zone.into());
+            labels.insert("topology.kubernetes.io/zone".into(), zone.into());
             labels.extend(os.map(|os| ("kubernetes.io/os".into(), os.into())));
             Action::PutNode(PutNode { name, uid, labels, ready, capacity, kubelet })
         })

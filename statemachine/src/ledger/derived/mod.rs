@@ -24,8 +24,9 @@ use crate::kinds::Kind;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::packed::{PackedSet, pack_enum};
 use crate::row::{
-    AdoptionRow, AgentRow, AttachmentRow, CoolingRow, EgressItemRow, EgressRest, EgressRow, GrantRow, LostRow, NodeRow,
-    OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow, RunningRow,
+    AdoptionRow, AgentRow, AttachmentRow, CoolingRow, EgressItemRow, EgressRest, EgressRow, EgressSpread, GrantRow,
+    LostRow, NodeRow, OrdinalRow, PlacementRow, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
+    RunningRow,
 };
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
 use crate::session::{ExclusionRow, Liveness, Session};
@@ -450,6 +451,12 @@ impl Derive for EgressRow {
         for address in named.collect::<BTreeSet<IpAddr>>() {
             derived.follow_egress_address(tables, address);
         }
+    }
+}
+
+impl Derive for EgressSpread {
+    fn derive(derived: &mut Derived, _: &Tables, egress: &Name, _: Option<&Self>, new: Option<&Self>) {
+        derived.scheduler.set_zonal(egress, new.is_some());
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
-use holdfast_statemachine::command::{Grant, Owner, PodOwner, PutEgress, Retention, StatefulSetId};
+use holdfast_statemachine::command::{Extended, Grant, Owner, PodOwner, PutEgress, Retention, StatefulSetId};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{AdoptionRow, Holder, OrdinalRow, Policy, ReservationRow, Stamp};
 use holdfast_statemachine::session::Liveness;
@@ -49,6 +49,7 @@ impl Model {
             Action::Reserve(_)
                 | Action::Grant(_)
                 | Action::PutEgress(_)
+                | Action::Extended(Extended::ZonalEgress(_))
                 | Action::ReleaseRetained(_)
                 | Action::Attach(_)
         );

@@ -76,10 +76,18 @@ impl Model {
         })
     }
 
-    /// R10.12
-    pub(super) fn put_egress(&mut self, source: &Source, put: &PutEgress) -> Verdict {
-        let queued = self.is_spent();
-        self.declare_egress(source, put, &[], queued).map(|_| Outcome::default())
+    /// R10.12, R11.44
+    pub(super) fn put_egress(&mut self, source: &Source, put: &PutEgress, is_zonal: bool) -> Verdict {
+        let (queued, revision) = (self.is_spent(), self.clock.revision);
+        self.declare_egress(source, put, &[], queued)?;
+        let was_zonal = self.spreads.remove(&put.name);
+        if is_zonal {
+            self.spreads.insert(put.name.clone());
+        }
+        if was_zonal != is_zonal && self.clock.revision == revision {
+            self.emit(Event::Put(ObjectId::Egress(put.name.clone())));
+        }
+        Ok(Outcome::default())
     }
 
     /// Declares an Egress: R10.2 to R10.5, R10.9, R10.10, R10.21. `chosen` has addresses that are named but not asked
@@ -241,6 +249,7 @@ impl Model {
     pub(super) fn remove_egress(&mut self, name: &Name) {
         let row = self.egresses.remove(name).expect("it is there");
         self.rests.remove(name);
+        self.spreads.remove(name);
         self.emit(Event::Deleted(ObjectId::Egress(name.clone())));
         for address in row.items.iter().filter_map(EgressItemRow::granted) {
             self.free(address);

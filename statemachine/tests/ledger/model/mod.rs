@@ -25,7 +25,7 @@ mod tenants;
 mod usable;
 mod witness;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::Adopt;
@@ -36,7 +36,7 @@ use holdfast_statemachine::row::{
     AdoptionRow, Clock, CoolingRow, EgressRest, EgressRow, GrantRow, Holder, LostRow, NodeRow, OrdinalRow,
     PlacementRow, PoolRow, PoolUse, PoolWork, ReservationRow, RetiredRow, Settings, Stamp,
 };
-use holdfast_statemachine::row::{NodeAddresses, PoolExclusions, RunningRow};
+use holdfast_statemachine::row::{EgressSpread, NodeAddresses, PoolExclusions, RunningRow};
 use holdfast_statemachine::session::{ExclusionRow, Liveness, Session};
 use holdfast_statemachine::witness::Witnesses;
 use holdfast_statemachine::{
@@ -80,6 +80,7 @@ pub struct Model {
     pool_exclusions: BTreeMap<PoolId, PoolExclusions>,
     node_addresses: BTreeMap<Name, NodeAddresses>,
     running: BTreeMap<(StatefulSetId, u32), RunningRow>,
+    spreads: BTreeSet<Name>,
     /// The log index of the entry being applied.
     index: u64,
     changes: Vec<Change>,
@@ -147,6 +148,9 @@ impl Machine for Model {
             self.node_addresses.iter().map(|(k, r)| (Key::NodeAddresses(k.clone()), Row::NodeAddresses(r.clone()))),
         );
         rows.extend(self.running.iter().map(|(k, r)| (Key::Running(k.clone()), Row::Running(r.clone()))));
+        rows.extend(
+            self.spreads.iter().map(|k| (Key::EgressSpread(k.clone()), Row::EgressSpread(EgressSpread::Zones))),
+        );
         rows
     }
 
@@ -197,6 +201,7 @@ impl Model {
                 (Key::PoolExclusions(key), Row::PoolExclusions(row)) => drop(model.pool_exclusions.insert(key, row)),
                 (Key::NodeAddresses(key), Row::NodeAddresses(row)) => drop(model.node_addresses.insert(key, row)),
                 (Key::Running(key), Row::Running(row)) => drop(model.running.insert(key, row)),
+                (Key::EgressSpread(key), Row::EgressSpread(EgressSpread::Zones)) => _ = model.spreads.insert(key),
                 (key, row) => panic!("{key:?} does not name {row:?}"),
             }
         }
@@ -275,7 +280,7 @@ impl Model {
             Action::ReleaseRetained(release) => self.release_retained(release),
             Action::Grant(grant) => self.grant_running(source, grant),
             Action::ReleaseGrant(release) => self.release_grant(source, release),
-            Action::PutEgress(put) => self.put_egress(source, put),
+            Action::PutEgress(put) => self.put_egress(source, put, false),
             Action::DeleteEgress(delete) => self.delete_egress(source, delete),
             Action::PutNode(put) => self.put_node_at(source, put, &[]),
             Action::DeleteNode(delete) => self.delete_node(source, delete),
@@ -300,6 +305,7 @@ impl Model {
             Action::PutExclusions(put) => self.put_exclusions(put),
             Action::Extended(Extended::Pool { put, exclude }) => self.put_pool_excluding(source, put, exclude),
             Action::Extended(Extended::Node { put, addresses }) => self.put_node_at(source, put, addresses),
+            Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.decline(decline),
         }
     }
@@ -311,6 +317,7 @@ impl Model {
             Action::PutExclusions(_) => "PutExclusions",
             Action::Extended(Extended::Pool { .. }) => "PutPool with exclusions",
             Action::Extended(Extended::Node { .. }) => "PutNode with addresses",
+            Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
             Action::Decline(_) => "Decline",
             _ => return Ok(()),
         };

@@ -251,7 +251,7 @@ impl Model {
         }
     }
 
-    /// R12.10, R12.13, R12.14
+    /// R12.10, R12.13, R12.14, R12.19
     pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> Verdict {
         if rebalance.max_moves == 0 || rebalance.max_moves > 256 {
             return Err(malformed("max_moves"));
@@ -261,8 +261,11 @@ impl Model {
             return Err(Rejection::PlacementsChanged { at, changed: self.clock.placements });
         }
         let mut outcome = Outcome::default();
+        let mut unseen: Vec<IpAddr> = self.placements.keys().copied().collect();
+        unseen.sort_by_key(|address| self.placements[address].stamp.revision);
         for _ in 0..rebalance.max_moves {
-            let Some((address, to)) = self.best_move() else { break };
+            let apart = std::iter::from_fn(|| unseen.pop()).find_map(|address| self.move_apart(address));
+            let Some((address, to)) = apart.or_else(|| self.best_move()) else { break };
             let row = self.placements[&address].clone();
             self.move_to(address, &row.egress, &to, false, MoveReason::Rebalance);
             outcome.moves.push(Move { egress: row.egress, address, from: Some(row.node), to: Some(to) });
@@ -270,7 +273,18 @@ impl Model {
         Ok(outcome)
     }
 
-    /// The next address to move, and where to: R12.2, R12.11, R12.12.
+    /// The address and where it goes, if it leaves a zone that it shares: R12.19.
+    fn move_apart(&self, address: IpAddr) -> Option<(IpAddr, Name)> {
+        let (row, at) = (&self.placements[&address], self.where_all_are());
+        let skipped = self.in_taken_zones(&at, address, &row.egress);
+        if row.pinned || !skipped.contains(&row.node) {
+            return None;
+        }
+        let open = self.open_nodes(&at, address, &row.egress, &self.grants[&address].pool, &skipped);
+        Some((address, open.into_iter().min_by_key(|node| at.values().filter(|on| *on == node).count())?))
+    }
+
+    /// The next address to move, and where to: R12.2, R12.11, R12.12, R12.18.
     fn best_move(&self) -> Option<(IpAddr, Name)> {
         let mut nodes: Vec<(usize, Name)> =
             self.nodes.keys().map(|node| (self.carried_by(node).len(), node.clone())).collect();
@@ -281,7 +295,8 @@ impl Model {
                     continue;
                 }
                 let at = self.where_all_are();
-                let mut open = self.open_nodes(&at, address, &egress, &pool);
+                let skipped = Some(self.in_taken_zones(&at, address, &egress)).filter(|it| !it.contains(&node));
+                let mut open = self.open_nodes(&at, address, &egress, &pool, &skipped.unwrap_or_default());
                 // Its own Node counts as another even if it is not eligible.
                 let siblings = self.placements.iter().filter(|(other, row)| **other != address && row.egress == egress);
                 let theirs: Vec<&Name> = siblings.map(|(_, row)| &row.node).collect();

@@ -57,7 +57,7 @@ pub fn cause(command: &Command) -> Cause {
             OwnerRef::Named(name) => ("ReleaseGrant", name.clone()),
             OwnerRef::Pod(namespace, name) => ("ReleaseGrant", format!("{namespace}/{name}").into()),
         },
-        Action::PutEgress(put) => ("PutEgress", put.name.clone()),
+        Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => ("PutEgress", put.name.clone()),
         Action::DeleteEgress(delete) => ("DeleteEgress", delete.name.clone()),
         Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => ("PutNode", put.name.clone()),
         Action::DeleteNode(delete) => ("DeleteNode", delete.name.clone()),

@@ -97,18 +97,33 @@ impl Model {
         met
     }
 
-    /// The eligible Nodes, in the order of the ring: R11.9, R11.14.
+    /// The Nodes in the zones that have another address of the Egress and family: R11.43.
+    pub(super) fn in_taken_zones(&self, at: &BTreeMap<IpAddr, Name>, address: IpAddr, egress: &Name) -> Vec<Name> {
+        if !self.spreads.contains(egress) || self.settings().policy == Policy::ConsistentHash {
+            return Vec::new();
+        }
+        let zone = |node: &Name| {
+            self.nodes.get(node)?.labels.get("topology.kubernetes.io/zone").filter(|zone| !zone.is_empty()).cloned()
+        };
+        let siblings = self.egresses[egress].items.iter().filter_map(EgressItemRow::granted);
+        let siblings = siblings.filter(|sibling| *sibling != address && sibling.is_ipv4() == address.is_ipv4());
+        let taken: Vec<Name> = siblings.filter_map(|sibling| zone(at.get(&sibling)?)).collect();
+        self.nodes.keys().filter(|node| zone(node).is_some_and(|zone| taken.contains(&zone))).cloned().collect()
+    }
+
+    /// The eligible Nodes that are not `skipped`, in the order of the ring: R11.9, R11.14.
     pub(super) fn open_nodes(
         &self,
         at: &BTreeMap<IpAddr, Name>,
         address: IpAddr,
         egress: &Name,
         pool: &PoolId,
+        skipped: &[Name],
     ) -> Vec<Name> {
         let mut open = self.walk(address, pool);
         open.retain(|node| {
             let others = at.iter().filter(|(other, on)| *on == node && **other != address).count();
-            others < self.capacity(node) as usize
+            others < self.capacity(node) as usize && !skipped.contains(node)
         });
         let siblings = self.egresses[egress].items.iter().filter_map(EgressItemRow::granted);
         let theirs: Vec<&Name> =
@@ -121,7 +136,10 @@ impl Model {
 
     /// R11.13, R11.16
     fn choose(&self, at: &BTreeMap<IpAddr, Name>, address: IpAddr, egress: &Name, pool: &PoolId) -> Option<Name> {
-        let open = self.open_nodes(at, address, egress, pool);
+        let mut open = self.open_nodes(at, address, egress, pool, &self.in_taken_zones(at, address, egress));
+        if open.is_empty() {
+            open = self.open_nodes(at, address, egress, pool, &[]);
+        }
         if self.settings().policy == Policy::Spread {
             let load = |node: &Name| at.values().filter(|on| *on == node).count();
             return open.into_iter().min_by_key(|node| load(node));

@@ -1,11 +1,11 @@
 //! Egress IP placement: which IPs stay, which ones move, and in which order.
 
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::{PutNode, PutSettings};
+use holdfast_statemachine::command::{Extended, PutNode, PutSettings, Rebalance};
 use holdfast_statemachine::row::Policy;
-use holdfast_statemachine::{Action, Event};
+use holdfast_statemachine::{Action, Event, rules};
 
-use crate::fixture::{Fixture, asked_of, chosen_from, external, ip, on_both, pool, put_egress, put_node};
+use crate::fixture::{Fixture, asked_of, chosen_from, external, ip, on_both, pool, put_egress, put_node, raise_rules};
 use crate::machine::Machine;
 
 on_both!(
@@ -18,6 +18,7 @@ on_both!(
     a_capacity_cut_takes_the_last,
     selectors_and_labels,
     siblings_on_different_nodes,
+    siblings_in_different_zones,
     spread_takes_the_emptiest,
     changing_the_policy,
     an_address_freed_loses_its_node,
@@ -200,6 +201,64 @@ fn siblings_on_different_nodes<M: Machine>() {
     let nodes = ["1.1.1.1", "2.2.2.1", "3.3.3.1"].map(|address| fixture.node_of(address));
     assert_ne!(nodes[0], nodes[1], "another eligible Node is there");
     assert_ne!(nodes[2], "none", "siblings' Nodes are better than none");
+}
+
+/// R11.43, R11.44, R12.18, R12.19
+fn siblings_in_different_zones<M: Machine>() {
+    for policy in [Policy::Sticky, Policy::Spread] {
+        let mut fixture = fixture::<M>(&[]);
+        fixture.pool(pool(external("y"), "", &["2.2.2.0/24"]));
+        fixture.settings(PutSettings { policy: Some(policy), ..PutSettings::default() });
+        let node = |name: &str| {
+            let labels = [("topology.kubernetes.io/zone".into(), name[..1].into())].into();
+            PutNode { labels, ..put_node(name) }
+        };
+        for name in ["a1", "a2", "a3", "a4", "b1"] {
+            fixture.node(node(name));
+        }
+        let plain = |i: i64| put_egress(&format!("e{i}"), i, vec![chosen_from("x"), chosen_from("y")]);
+        let zonal = |i: i64| Action::Extended(Extended::ZonalEgress(plain(i)));
+        let rebalance = |max_moves| Action::Rebalance(Rebalance { max_moves, at: None });
+        // The addresses in zone b. An Egress has at most one on its only Node.
+        let in_b = |fixture: &Fixture<M>| {
+            let addresses = (0..8).flat_map(|i| fixture.egress_addresses(&format!("e{i}")));
+            addresses.filter(|it| fixture.node_of(it) == "b1").collect::<Vec<_>>()
+        };
+        assert_eq!(fixture.attempt(zonal(0)).expect_err("version 1 knows no zones").code(), "NotYet");
+        assert_eq!([1, 2].map(|version| rules::fitted(zonal(0), version)), [Action::PutEgress(plain(0)), zonal(0)]);
+        fixture.act(raise_rules(2));
+        for i in 0..8 {
+            fixture.egress(plain(i));
+        }
+        let (before, apart) = (where_all_are(&fixture), in_b(&fixture).len());
+        assert!(apart < 8, "zones do not count by default");
+        for i in 0..8 {
+            assert!(fixture.act(zonal(i)).changed);
+            assert!(!fixture.act(zonal(i)).changed);
+        }
+        assert_eq!(where_all_are(&fixture), before);
+        fixture.act(rebalance(1));
+        assert_eq!(in_b(&fixture).len(), apart + 1);
+
+        for i in 0..8 {
+            fixture.delete_egress(&format!("e{i}"));
+            fixture.act(zonal(i));
+        }
+        let at_home = in_b(&fixture);
+        assert_eq!(at_home.len(), 8);
+        fixture.node(PutNode { ready: false, ..node("b1") });
+        assert!(in_b(&fixture).is_empty(), "a taken zone is better than none");
+        fixture.node(node("b1"));
+        assert!(in_b(&fixture).is_empty());
+        fixture.act(rebalance(100));
+        assert_eq!(in_b(&fixture), at_home, "the displaced addresses return, and stay whatever the load is");
+
+        for i in 0..8 {
+            assert!(fixture.egress(plain(i)).changed);
+        }
+        fixture.act(rebalance(100));
+        assert!(in_b(&fixture).len() < 8, "a plain PutEgress ends it");
+    }
 }
 
 /// R11.16
