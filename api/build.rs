@@ -18,6 +18,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The JSON output finds a message's descriptor by its type name.
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
+    // src/gateway.rs implements it without the password.
+    config.skip_debug([".holdfast.v1.BgpConfig.Peer"]);
     // Ordered maps give equal messages equal bytes. `Bytes` lets log entries and snapshots pass without a copy.
     tonic_prost_build::configure()
         .btree_map(".holdfast")

@@ -11,7 +11,11 @@ fn is_unsafe(c: char) -> bool {
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn escape(text: &str, kept: &[char], backslash: &str) -> String {
+fn escape(text: String, kept: &[char], backslash: &str) -> String {
+    // Nearly all text is printable ASCII, and every write has a log record that passes here.
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return text;
+    }
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
@@ -26,17 +30,17 @@ fn escape(text: &str, kept: &[char], backslash: &str) -> String {
 
 /// Text that must stay on one line, such as a message, a table's cell or a log record.
 pub fn line(text: impl Display) -> String {
-    escape(&text.to_string(), &[], "\\")
+    escape(text.to_string(), &[], "\\")
 }
 
 /// Text that is laid out with line feeds and tabs. Each part of it that comes from a user needs [`line()`] first.
 pub fn lines(text: impl Display) -> String {
-    escape(&text.to_string(), &['\n', '\t'], "\\")
+    escape(text.to_string(), &['\n', '\t'], "\\")
 }
 
 /// A response to a metrics scrape. Its encoder escapes only quotes, backslashes and line feeds in labels.
 pub fn exposition(text: &str) -> String {
-    escape(text, &['\n'], "\\\\")
+    escape(text.to_owned(), &['\n'], "\\\\")
 }
 
 #[test]
@@ -45,5 +49,6 @@ fn only_what_is_not_text_is_escaped() {
     assert_eq!(line(text), "ä\\\\u001b[1m\\u000d\\n\\u0009\\u009b\\u202e");
     assert_eq!(lines(text), "ä\\\\u001b[1m\\u000d\n\t\\u009b\\u202e");
     assert_eq!(lines(line(text)), line(text));
+    assert_eq!([line(" a~"), line("a\u{1f}"), line("a\u{7f}")], [" a~", "a\\u001f", "a\\u007f"]);
     assert_eq!(exposition("m{l=\"\u{1b}\"} 1\n"), "m{l=\"\\\\u001b\"} 1\n");
 }

@@ -1,8 +1,11 @@
 //! Egress gateway computations that the leader and the agents share: source port blocks and witness keys.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 
 use ring::hmac;
+
+use crate::v1;
 
 /// The source ports are split into at most 2^10 blocks.
 pub const PORT_DEPTH_MAX: u32 = 10;
@@ -32,6 +35,18 @@ impl SourcePorts {
 /// A key for one Node. A witness's key is derived from that of its set, and the key of a pair from the witness's.
 pub fn derive_key(parent: &[u8], node: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, parent), node.as_bytes()).as_ref().to_vec()
+}
+
+/// The password is left out, so that an order can be logged.
+impl fmt::Debug for v1::bgp_config::Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peer")
+            .field("address", &self.address)
+            .field("port", &self.port)
+            .field("asn", &self.asn)
+            .field("ttl", &self.ttl)
+            .finish_non_exhaustive()
+    }
 }
 
 #[test]

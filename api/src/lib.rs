@@ -8,9 +8,11 @@ pub mod escape;
 mod failure;
 pub mod gateway;
 pub mod host;
+pub mod pace;
 pub mod sandbox;
 mod timestamp;
 pub mod tls;
+pub mod topology;
 
 mod generated {
     #![allow(missing_docs, rustdoc::all, clippy::all, clippy::pedantic)]

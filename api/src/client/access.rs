@@ -23,6 +23,8 @@ pub struct Access {
     pub connect: Connect,
     /// How long opening a connection may take, 1 s by default.
     pub connect_timeout: Option<Duration>,
+    /// How long a connection may be silent before it is pinged, 5 s by default.
+    pub ping_after: Option<Duration>,
 }
 
 impl fmt::Debug for Access {

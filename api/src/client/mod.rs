@@ -477,7 +477,7 @@ fn connection(endpoint: &str, access: &Access) -> Result<Target, ClientError> {
     let built = built
         .connect_timeout(access.connect_timeout.unwrap_or(CONNECT))
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEP_ALIVE)
+        .http2_keep_alive_interval(access.ping_after.unwrap_or(KEEP_ALIVE))
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
     Ok(Target { name: endpoint.to_owned(), address, channel: access.channel(&built), responds: AtomicBool::new(false) })

@@ -1,0 +1,92 @@
+//! When an agent sends its heartbeats, and when it connects again.
+
+use std::time::{Duration, Instant};
+
+use crate::v1;
+
+/// The longest time between two heartbeats of an agent that is not idle. A lease lasts for at least six.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+/// How long the answer to a stream's first report may take, which waits for the ledger.
+const FIRST_ANSWER: Duration = Duration::from_secs(4);
+/// The pause before a stream is opened again, and the longest one of an idle agent.
+const RECONNECT: Duration = Duration::from_millis(100);
+const RECONNECT_IDLE: Duration = Duration::from_secs(5);
+/// The shortest pause between two calls of `Agent.Heartbeat`.
+pub const IPAM_HEARTBEAT: Duration = Duration::from_secs(3);
+
+/// The timing of one `Gateway.Session` stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    lease: Duration,
+    /// When the last order came.
+    heard: Instant,
+    has_grant: bool,
+    /// When the next heartbeat is due, if the last grant has made the agent idle.
+    idle_until: Option<Instant>,
+}
+
+impl Pace {
+    /// That of a stream whose `Welcome` names this lease.
+    pub fn new(lease: Duration, now: Instant) -> Pace {
+        Pace { lease, heard: now, has_grant: false, idle_until: None }
+    }
+
+    /// The time between two heartbeats of an agent that is not idle.
+    pub fn heartbeat(lease: Duration) -> Duration {
+        HEARTBEAT.min(lease / 6)
+    }
+
+    /// Takes note of an order.
+    pub fn hear(&mut self, order: &v1::NodeOrder, now: Instant) {
+        self.heard = now;
+        if order.lease != 0 {
+            self.has_grant = true;
+            self.idle_until = (order.idle_ms != 0).then(|| now + jittered(order.idle_ms));
+        }
+    }
+
+    /// The time until which no heartbeat is due. `None` unless the agent is idle.
+    pub fn idle_until(&self) -> Option<Instant> {
+        self.idle_until
+    }
+
+    /// When the agent gives the stream up, unless an order comes. A new connection is sooner than TCP's next attempt.
+    pub fn deadline(&self) -> Instant {
+        match self.idle_until {
+            None if self.has_grant => self.heard + self.lease / 2,
+            until => until.map_or(self.heard, |until| until.max(self.heard)) + self.lease.max(FIRST_ANSWER),
+        }
+    }
+}
+
+/// The pause before a stream that has ended or failed is opened again. `is_idle`: by the last grant of any stream.
+///
+/// Thousands of idle agents spread their TLS handshakes, and so leave the way free for the Nodes that host IPs.
+pub fn reconnect_pause(is_idle: bool) -> Duration {
+    if is_idle { RECONNECT + RECONNECT_IDLE.mul_f64(rand::random()) } else { RECONNECT }
+}
+
+/// The pause after a call of `Agent.Heartbeat` that was answered with this `pause_ms`, or with 0 after a failure.
+pub fn ipam_pause(pause_ms: u32) -> Duration {
+    jittered(pause_ms).max(IPAM_HEARTBEAT)
+}
+
+/// Up to a fifth less, so that agents that began together drift apart.
+fn jittered(millis: u32) -> Duration {
+    Duration::from_millis(millis.into()).mul_f64(1.0 - rand::random::<f64>() / 5.0)
+}
+
+#[test]
+fn only_a_grant_begins_and_ends_idleness() {
+    let (now, second) = (Instant::now(), Duration::from_secs(1));
+    let order = |lease, idle_ms| v1::NodeOrder { lease, idle_ms, ..Default::default() };
+    let mut pace = Pace::new(second * 2, now);
+    assert_eq!(pace.deadline(), now + FIRST_ANSWER);
+    pace.hear(&order(1, 10_000), now);
+    pace.hear(&order(0, 0), now + second);
+    let until = pace.idle_until().expect("it is idle");
+    assert!((now + second * 7..=now + second * 10).contains(&until));
+    assert_eq!(pace.deadline(), until + FIRST_ANSWER);
+    pace.hear(&order(2, 0), now + second);
+    assert_eq!((pace.idle_until(), pace.deadline()), (None, now + second * 2));
+}

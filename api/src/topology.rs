@@ -1,0 +1,71 @@
+//! The cluster's topology in parts, so that an agent is sent only those that it lacks.
+
+use prost::Message;
+use ring::digest::{SHA256, digest};
+
+use crate::v1;
+
+/// How many parts there are. With 5,000 Nodes, each has about 4 KiB.
+pub const PARTS: usize = 64;
+
+/// A hash that is the same in every process. Names that differ in one character get unrelated ones.
+pub fn spread(text: &str) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+    text.bytes().fold(0, mix)
+}
+
+/// All [`PARTS`] parts of a topology, by index.
+pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
+    let index = |text: &str| usize::from(spread(text).to_le_bytes()[0]) % PARTS;
+    let mut parts = vec![v1::Topology::default(); PARTS];
+    parts[0] = v1::Topology { nodes: Vec::new(), networks: Vec::new(), ..whole.clone() };
+    for node in &whole.nodes {
+        parts[index(&node.name)].nodes.push(node.clone());
+    }
+    for network in &whole.networks {
+        parts[index(network)].networks.push(network.clone());
+    }
+    let part = |(index, topology): (u32, v1::Topology)| {
+        let bytes = topology.encode_to_vec();
+        let hash = digest(&SHA256, &bytes).as_ref().first_chunk().copied().map_or(0, u64::from_le_bytes);
+        v1::TopologyPart { index, digest: if bytes.is_empty() { 0 } else { hash }, topology: Some(topology) }
+    };
+    (0..).zip(parts).map(part).collect()
+}
+
+/// The parts that an agent has received, from any leader.
+#[derive(Debug, Default)]
+pub struct Parts {
+    parts: Vec<v1::TopologyPart>,
+    /// Whether the last whole topology was made of exactly these.
+    are_joined: bool,
+}
+
+impl Parts {
+    /// For `NodeReport.topology_digests`.
+    pub fn digests(&self) -> Vec<u64> {
+        self.parts.iter().map(|part| part.digest).collect()
+    }
+
+    /// Takes the parts out of an order. Sets its `topology` instead, if they complete a new one.
+    pub fn join(&mut self, order: &mut v1::NodeOrder) {
+        if order.topology.is_some() {
+            *self = Parts::default();
+        }
+        for part in std::mem::take(&mut order.topology_parts) {
+            self.parts.resize_with(PARTS, Default::default);
+            if let Some(slot) = self.parts.get_mut(part.index as usize) {
+                (*slot, self.are_joined) = (part, false);
+            }
+        }
+        if std::mem::take(&mut order.topology_complete) && !std::mem::replace(&mut self.are_joined, true) {
+            let mut parts = self.parts.iter().map(|part| part.topology.clone().unwrap_or_default());
+            let mut whole = parts.next().unwrap_or_default();
+            for mut part in parts {
+                whole.nodes.append(&mut part.nodes);
+                whole.networks.append(&mut part.networks);
+            }
+            order.topology = Some(whole);
+        }
+    }
+}
