@@ -14,8 +14,8 @@
 //! | [`status`] | ledger → object, pure |
 //! | `requests` | timeouts, backoff and rate limits of API requests |
 //! | `watch` | API server → cache and work queues |
-//! | [`gateway`] | Pod selection for Egresses, and the state that agents report |
 //! | `events` | Kubernetes Events |
+//! | [`gateway`] | Pod selection for Egresses, BGPPolicies, and the state that agents report |
 //! | `reconcile` | objects → ledger |
 //! | `mirror` | ledger → objects |
 //! | `antrea` | coexistence with Antrea's IPAM |

@@ -1,4 +1,4 @@
-//! The CRD skeleton shared by IPPool, ExternalIPPool and Egress.
+//! The CRD skeleton shared by the kinds of Antrea's API group.
 
 use serde_json::{Map, Value, json};
 
@@ -14,10 +14,11 @@ pub(super) struct Names {
     pub kind: &'static str,
     pub plural: &'static str,
     pub singular: &'static str,
-    pub short: &'static str,
+    pub short: Option<&'static str>,
+    pub version: &'static str,
 }
 
-/// A cluster-scoped kind of the one version.
+/// A cluster-scoped kind with one version.
 pub(super) fn cluster_scoped(names: &Names, description: &str, spec: Value, status: Value, columns: Value) -> Value {
     let parts = Map::from_iter([("spec".to_owned(), spec), ("status".to_owned(), status)]);
     let whole = described(object(&["spec"], parts.into()), description);
@@ -35,10 +36,9 @@ pub(super) fn cluster_scoped(names: &Names, description: &str, spec: Value, stat
                 "kind": names.kind,
                 "plural": names.plural,
                 "singular": names.singular,
-                "shortNames": [names.short],
             },
             "versions": [{
-                "name": "v1beta1",
+                "name": names.version,
                 "served": true,
                 "storage": true,
                 "schema": {"openAPIV3Schema": whole},
@@ -47,5 +47,8 @@ pub(super) fn cluster_scoped(names: &Names, description: &str, spec: Value, stat
         },
     });
     definition["spec"]["versions"][0]["additionalPrinterColumns"] = columns;
+    if let Some(short) = names.short {
+        definition["spec"]["names"]["shortNames"] = json!([short]);
+    }
     definition
 }

@@ -97,7 +97,7 @@ pub(super) fn definition() -> Value {
         })),
         wide(of_condition("Message", ConditionType::IPAssigned, "message", "Nodes that host the egress IPs, or why none does")),
     ]);
-    let names = Names { kind: "Egress", plural: "egresses", singular: "egress", short: "eg" };
+    let names = Names { kind: "Egress", plural: "egresses", singular: "egress", short: Some("eg"), version: "v1beta1" };
     let description = "Egress sets the source IP (SNAT) of traffic that leaves the cluster from the selected Pods.";
     cluster_scoped(&names, description, spec(), status, columns)
 }

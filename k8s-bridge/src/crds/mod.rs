@@ -1,4 +1,4 @@
-//! Generates the CRDs: IPPool, ExternalIPPool, Egress, and Holdfast's own Reservation.
+//! Generates the CRDs: IPPool, ExternalIPPool, Egress, BGPPolicy, and Holdfast's own Reservation.
 //!
 //! The first three use Antrea's API group, names, columns, schemas and formats (`crd.antrea.io/v1beta1`), so manifests
 //! written for Antrea apply unchanged. CEL rules replace Antrea's validating webhook for checks that need only one
@@ -9,6 +9,7 @@
 //! over are bounded: [`RANGES_MAX`], [`ADDRESS_LENGTH_MAX`], [`CIDR_LENGTH_MAX`]. Antrea has neither these limits nor
 //! [`EGRESS_ITEMS_MAX`]; otherwise both accept the same objects.
 
+pub(crate) mod bgp_policy;
 mod bounds;
 mod definition;
 mod egress;
@@ -25,7 +26,8 @@ use crate::objects::text::to_yaml;
 pub use bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, EGRESS_ITEMS_MAX, RANGES_MAX};
 pub use definition::{LABEL, STANDALONE};
 
-/// The names of the definitions without which the bridge does not work. It works without Reservations.
+/// The names of the definitions without which the bridge does not work. It works without Reservations and
+/// BGPPolicies.
 pub const NAMES: [&str; 3] = ["egresses.crd.antrea.io", "externalippools.crd.antrea.io", "ippools.crd.antrea.io"];
 /// The groups of the definitions. Each has a file in `deploy/crds`. Beside Antrea only the last one is applied.
 pub const GROUPS: [&str; 2] = ["crd.antrea.io", "holdfast.dev"];
@@ -33,12 +35,19 @@ pub const GROUPS: [&str; 2] = ["crd.antrea.io", "holdfast.dev"];
 pub const MADE_BY: &str = "holdfast";
 const HEAD: &str = "# Written by `holdfast crds`.\n";
 
-/// The definitions, sorted by group and name.
+/// The definitions of the kinds that the ledger records, sorted by group and name.
 pub fn definitions() -> [Value; 4] {
     let mut definitions = [egress::definition(), pool::external_ip_pool(), pool::ip_pool(), reservation::definition()];
     // The text must not depend on how another crate has configured the maps of `serde_json`.
     definitions.iter_mut().for_each(Value::sort_all_objects);
     definitions
+}
+
+/// The same with the BGPPolicy.
+pub fn all_definitions() -> Vec<Value> {
+    let mut bgp_policy = bgp_policy::definition();
+    bgp_policy.sort_all_objects();
+    std::iter::once(bgp_policy).chain(definitions()).collect()
 }
 
 /// The schema of a kind that is defined here: `spec` and `status`; null for another.
@@ -55,7 +64,8 @@ pub(crate) fn schema(kind: Kind) -> Value {
 /// The definitions of one group, or of all, as YAML documents, ready to be applied.
 pub fn yaml(group: Option<&str>) -> Result<String, Problem> {
     let mut text = HEAD.to_owned();
-    for definition in definitions().into_iter().filter(|it| group.is_none_or(|group| it["spec"]["group"] == group)) {
+    for definition in all_definitions().into_iter().filter(|it| group.is_none_or(|group| it["spec"]["group"] == group))
+    {
         text.push_str("---\n");
         text.push_str(&to_yaml(&definition)?);
     }
@@ -80,7 +90,7 @@ mod tests {
     fn the_yaml_reads_back_as_the_definitions() {
         let text = yaml(None).expect("they can be written");
         let read: Vec<Value> = serde_saphyr::from_multiple(&text).expect("it is YAML");
-        assert_eq!(read, definitions());
+        assert_eq!(read, all_definitions());
     }
 
     #[test]

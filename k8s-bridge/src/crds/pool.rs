@@ -23,7 +23,7 @@ pub(super) fn ip_pool() -> Value {
             "holdfast": holdfast(),
         }),
     );
-    let names = Names { kind: "IPPool", plural: "ippools", singular: "ippool", short: "ipp" };
+    let names = Names { kind: "IPPool", plural: "ippools", singular: "ippool", short: Some("ipp"), version: "v1beta1" };
     cluster_scoped(
         &names,
         "IPPool defines IP ranges from which Pod addresses are allocated.",
@@ -66,7 +66,13 @@ pub(super) fn external_ip_pool() -> Value {
             "holdfast": holdfast(),
         }),
     );
-    let names = Names { kind: "ExternalIPPool", plural: "externalippools", singular: "externalippool", short: "eip" };
+    let names = Names {
+        kind: "ExternalIPPool",
+        plural: "externalippools",
+        singular: "externalippool",
+        short: Some("eip"),
+        version: "v1beta1",
+    };
     cluster_scoped(
         &names,
         "ExternalIPPool defines IP ranges from which egress IPs are allocated.",

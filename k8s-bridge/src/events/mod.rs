@@ -30,4 +30,4 @@ pub use recorder::Recorder;
 #[cfg(test)]
 pub use recorder::Unwritten;
 pub use repetition::last_due;
-pub use writer::{micro_time, write};
+pub use writer::{create, micro_time, write};

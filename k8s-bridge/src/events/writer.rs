@@ -9,8 +9,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1 as api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
+use kube::{Api, Client};
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
@@ -18,11 +18,11 @@ use tracing::debug;
 use super::event::Event;
 use super::recorder::Unwritten;
 use super::series::{Identity, Series, Written};
-use crate::diagnostics::reasons::Urgency;
+use crate::diagnostics::reasons::{EventReason, Urgency};
 use crate::diagnostics::report::Report;
 use crate::objects::FIELD_MANAGER;
 use crate::objects::static_pod;
-use crate::requests::RateLimit;
+use crate::requests::{RateLimit, answered};
 use crate::watch::Objects;
 
 /// The reporting controller of the Events.
@@ -65,6 +65,29 @@ pub async fn write(unwritten: Unwritten, objects: Arc<Objects>, report: Arc<Repo
     }
 }
 
+/// Creates one Event about an object of a kind that the cache lacks, unless this or a previous leader has done so.
+pub async fn create(client: Client, regarding: ObjectReference, reason: EventReason, note: &str) -> Result<(), String> {
+    let mut hasher = DefaultHasher::new();
+    (&regarding.uid, reason, note).hash(&mut hasher);
+    let mut event = unnamed(Timestamp::now(), regarding, reason, note, &instance());
+    name(&mut event, hasher.finish());
+    let events = Api::<api::Event>::namespaced(client, event.metadata.namespace.as_deref().unwrap_or_default());
+    let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+    answered(async {
+        match events.create(&params, &event).await {
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+            created => created.map(drop),
+        }
+    })
+    .await
+}
+
+/// The reporting instance.
+fn instance() -> String {
+    let name = hostname::get().ok().and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
+    cut(&name.unwrap_or_else(|| "holdfast".to_owned()), INSTANCE_MAX).to_owned()
+}
+
 struct Writer {
     objects: Arc<Objects>,
     report: Arc<Report>,
@@ -77,10 +100,8 @@ struct Writer {
 
 impl Writer {
     fn new(objects: Arc<Objects>, report: Arc<Report>) -> Writer {
-        let instance = hostname::get().ok().and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
-        let instance = cut(&instance.unwrap_or_else(|| "holdfast".to_owned()), INSTANCE_MAX).to_owned();
         let (budget, budget_of_known) = (RateLimit::new(20, 200), RateLimit::new(10, 1));
-        Writer { objects, report, series: Series::default(), budget, budget_of_known, instance }
+        Writer { objects, report, series: Series::default(), budget, budget_of_known, instance: instance() }
     }
 
     async fn write(&mut self, at: Timestamp, event: Event) {
@@ -184,34 +205,38 @@ fn name(event: &mut api::Event, number: impl LowerHex) {
 
 fn to_api(at: Timestamp, event: Event, instance: &str) -> api::Event {
     let number = digest(&event);
-    let Event { about, uid, reason, note, .. } = event;
+    let Event { about: key, uid, reason, note, .. } = event;
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let namespace = text(&about.namespace);
-    let mut event = api::Event {
+    let regarding = ObjectReference {
+        api_version: Some(key.kind.api_version().to_owned()),
+        kind: Some(key.kind.name().to_owned()),
+        name: Some(key.name.to_string()),
+        namespace: text(&key.namespace),
+        // `kubectl describe` finds the Events of a static Pod by its hash.
+        uid: text(static_pod::hash(&uid).unwrap_or(&uid)),
+        ..ObjectReference::default()
+    };
+    let mut event = unnamed(at, regarding, reason, &note, instance);
+    name(&mut event, number);
+    event
+}
+
+fn unnamed(at: Timestamp, regarding: ObjectReference, reason: EventReason, note: &str, instance: &str) -> api::Event {
+    api::Event {
         metadata: ObjectMeta {
-            namespace: Some(namespace.clone().unwrap_or_else(|| "default".to_owned())),
+            namespace: Some(regarding.namespace.clone().unwrap_or_else(|| "default".to_owned())),
             ..ObjectMeta::default()
         },
-        regarding: Some(ObjectReference {
-            api_version: Some(about.kind.api_version().to_owned()),
-            kind: Some(about.kind.name().to_owned()),
-            name: Some(about.name.to_string()),
-            namespace,
-            // `kubectl describe` finds the Events of a static Pod by its hash.
-            uid: text(static_pod::hash(&uid).unwrap_or(&uid)),
-            ..ObjectReference::default()
-        }),
+        regarding: Some(regarding),
         event_time: Some(micro_time(at)),
         type_: Some(if reason.is_warning() { "Warning" } else { "Normal" }.to_owned()),
         reason: Some(reason.to_string()),
         action: Some(reason.to_string()),
-        note: Some(cut(&note, NOTE_MAX).to_owned()),
+        note: Some(cut(note, NOTE_MAX).to_owned()),
         reporting_controller: Some(CONTROLLER.to_owned()),
         reporting_instance: Some(instance.to_owned()),
         ..api::Event::default()
-    };
-    name(&mut event, number);
-    event
+    }
 }
 
 /// Converts a time. k8s-openapi has its own version of jiff, whose types differ from ours.
@@ -228,7 +253,6 @@ fn cut(text: &str, most: usize) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnostics::reasons::EventReason;
     use crate::objects::Kind;
     use crate::objects::key::Key;
 

@@ -1,8 +1,14 @@
-//! Parses the quantities in an Egress's `spec.bandwidth`.
+//! Reads what the ledger keeps of an Egress for the gateway: `spec.bandwidth`, destinations and balance.
 
 use holdfast_statemachine::Ledger;
 
 use crate::objects::opaque_fields::OpaqueFields;
+use crate::objects::steering::Steering;
+
+/// The destinations and the balance that the ledger has accepted for an Egress.
+pub fn steering(ledger: &Ledger, egress: &str) -> Steering {
+    OpaqueFields::from_text(&ledger.tables().egress_rest(&egress.into())).steering
+}
 
 /// The rate of an Egress in bits a second, and its burst in bits. `None` if it has no limit, or a rate of 0.
 pub fn bandwidth(ledger: &Ledger, egress: &str) -> Option<(u64, u64)> {

@@ -7,6 +7,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
 use super::pod_selection::PodLabels;
+use super::precedence::{Candidate, Precedence};
 use super::rules::{Rule, Rules};
 
 /// The Egresses that lose Pods, each with the older Egresses that get them.
@@ -19,8 +20,8 @@ pub struct GroupId {
     labels: Arc<Labels>,
 }
 
-/// The Egresses that select a group, as [`Rules::selecting`] lists them. `None` while its Namespace is unknown.
-type Verdict = Option<Arc<[Name]>>;
+/// The Egresses of a group. `None` while its Namespace is unknown.
+type Verdict = Option<Arc<Precedence>>;
 
 #[derive(Debug)]
 struct LabelGroup {
@@ -41,28 +42,27 @@ struct Namespace {
 #[derive(Debug, Default)]
 struct Verdicts {
     rules: Rules,
-    /// How many groups have each.
-    uses: HashMap<Arc<[Name]>, usize>,
+    /// Each by its candidates, and how many groups have it.
+    uses: HashMap<Arc<[Candidate]>, (Arc<Precedence>, usize)>,
     overlaps_are_taken: bool,
 }
 
 impl Verdicts {
     fn acquire(&mut self, namespace: Option<&Labels>, pod: &Labels) -> Verdict {
-        let entry = self.uses.entry(self.rules.selecting(namespace?, pod).into());
-        let egresses = entry.key().clone();
-        let uses = entry.or_default();
-        self.overlaps_are_taken &= *uses > 0 || egresses.len() < 2;
+        let entry = self.uses.entry(self.rules.selecting(namespace?, pod));
+        let (precedence, uses) = entry.or_insert_with_key(|it| (Arc::new(Precedence::of(it.clone())), 0));
+        self.overlaps_are_taken &= *uses > 0 || precedence.overlaps.is_empty();
         *uses += 1;
-        Some(egresses)
+        Some(precedence.clone())
     }
 
     fn release(&mut self, verdict: Verdict) {
-        let Some(egresses) = verdict else { return };
-        let uses = self.uses.get_mut(&egresses).expect("a verdict is counted until it is released");
+        let Some(precedence) = verdict else { return };
+        let (_, uses) = self.uses.get_mut(&precedence.candidates).expect("a verdict is counted until it is released");
         *uses -= 1;
         if *uses == 0 {
-            self.uses.remove(&egresses);
-            self.overlaps_are_taken &= egresses.len() < 2;
+            self.uses.remove(&precedence.candidates);
+            self.overlaps_are_taken &= precedence.overlaps.is_empty();
         }
     }
 
@@ -156,8 +156,8 @@ impl LabelGroups {
         PodLabels { namespace: &id.namespace, of_namespace, own: &id.labels }
     }
 
-    /// The Egresses that select a group, of which the first gets it. `None` while its Namespace is unknown.
-    pub fn selecting(&self, id: &GroupId) -> Option<&[Name]> {
+    /// The Egresses of a group. `None` while its Namespace is unknown.
+    pub fn selecting(&self, id: &GroupId) -> Option<&Precedence> {
         self.namespaces.get(&id.namespace)?.groups.get(&id.labels)?.verdict.as_deref()
     }
 
@@ -167,10 +167,8 @@ impl LabelGroups {
             return None;
         }
         let mut overlaps = Overlaps::new();
-        for (oldest, others) in self.verdicts.uses.keys().filter_map(|egresses| egresses.split_first()) {
-            for other in others {
-                overlaps.entry(other.clone()).or_default().insert(oldest.clone());
-            }
+        for (younger, older) in self.verdicts.uses.values().flat_map(|(precedence, _)| &precedence.overlaps) {
+            overlaps.entry(younger.clone()).or_default().insert(older.clone());
         }
         Some(overlaps)
     }

@@ -1,14 +1,15 @@
 //! Counts the selected Pods of each Egress, and the selected Pods on each Node that have no IP yet.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use holdfast_statemachine::Name;
 
 /// An unfinished Pod that an Egress selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelectedPod {
-    /// The Egress that applies to it.
-    pub egress: Name,
+    /// The Egresses that apply to it for any destination.
+    pub egresses: Arc<[Name]>,
     /// Its Node, while it is about to get its first address.
     pub awaited_on: Option<Name>,
 }
@@ -64,7 +65,9 @@ impl PodCounts {
     }
 
     fn count(&mut self, pod: &SelectedPod, step: i32) {
-        self.by_egress.add(&pod.egress, step);
+        for egress in &*pod.egresses {
+            self.by_egress.add(egress, step);
+        }
         if let Some(node) = &pod.awaited_on {
             self.by_node.add(node, step);
         }

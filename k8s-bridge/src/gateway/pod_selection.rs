@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{Labels, Selector};
 
+use super::precedence::{Candidate, Precedence};
 use super::rules::{Rule, Rules};
 
 /// The most Egresses that an explanation lists. A cluster may have thousands.
@@ -18,7 +19,7 @@ pub struct PodSelection {
     pub node: Name,
     /// Its own addresses, ascending. A hostNetwork Pod has none.
     pub addresses: Vec<IpAddr>,
-    /// The Egress that applies to it. The ledger may not have it, because it is new or refused.
+    /// The oldest Egress that applies to it for any destination. The ledger may not have it, because it is new or refused.
     pub egress: Option<Name>,
     /// One or two sentences, for people.
     pub why: String,
@@ -48,13 +49,17 @@ pub fn explain(rules: &Rules, selectorless: &BTreeSet<Name>, pod: PodLabels) -> 
     let Some(namespace) = pod.of_namespace else {
         return (None, format!("The labels of its Namespace {} are not known yet.", pod.namespace));
     };
-    let selecting = rules.selecting(namespace, pod.own);
-    let Some((oldest, younger)) = selecting.split_first() else {
+    let Precedence { candidates, applied, .. } = Precedence::of(rules.selecting(namespace, pod.own));
+    let Some((oldest, younger)) = candidates.split_first() else {
         return (None, unselected(rules, selectorless, pod, namespace));
     };
-    let is_accepted = rules.of(oldest).any(|rule| rule.is_accepted && distance(rule, namespace, pod.own) == 0);
-    let why = match younger {
-        [] if is_accepted => format!("Egress {oldest} selects it."),
+    if candidates.iter().any(|it| it.steering.is_scoped()) {
+        return (applied.first().cloned(), by_destination(&candidates));
+    }
+    let younger: Vec<&Name> = younger.iter().filter(|it| it.is_accepted).map(|it| &it.egress).collect();
+    let Candidate { egress: oldest, is_accepted, .. } = oldest;
+    let why = match &younger[..] {
+        [] if *is_accepted => format!("Egress {oldest} selects it."),
         [] => format!("Egress {oldest} selects it, but the ledger has not accepted that version of the Egress."),
         [one] => {
             format!("Egress {oldest} selects it. Egress {one} also matches, but the oldest Egress takes precedence.")
@@ -65,6 +70,16 @@ pub fn explain(rules: &Rules, selectorless: &BTreeSet<Name>, pod: PodLabels) -> 
         }
     };
     (Some(oldest.clone()), why)
+}
+
+fn by_destination(candidates: &[Candidate]) -> String {
+    let texts = candidates.iter().map(|Candidate { egress, is_accepted, steering }| {
+        let version = if *is_accepted { "" } else { ", in a version that the ledger has not accepted" };
+        format!("Egress {egress} selects it for {}{version}", steering.scope())
+    });
+    let rule =
+        if candidates.len() > 1 { " The longest prefix takes precedence, and then the oldest Egress." } else { "" };
+    format!("{}.{rule}", listed(texts, candidates.len(), "; "))
 }
 
 fn unselected(rules: &Rules, selectorless: &BTreeSet<Name>, pod: PodLabels, namespace: &Labels) -> String {

@@ -7,17 +7,22 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{Labels, Selector};
 use holdfast_statemachine::row::CreationKey;
 
+use super::precedence::Candidate;
+use crate::objects::steering::Steering;
+
 /// The Pods that one version of an Egress selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// The Egress and its age.
     pub created: CreationKey,
-    /// Whether this is the ledger's version. Any other version gets only Pods that would otherwise be unselected.
+    /// Whether this is the ledger's version. Any other version gets only traffic that would otherwise have no Egress.
     pub is_accepted: bool,
     /// What the labels of a Pod's Namespace must satisfy.
     pub namespaces: Selector,
     /// What the Pod's own labels must satisfy.
     pub pods: Selector,
+    /// Which of their traffic it is for.
+    pub steering: Arc<Steering>,
 }
 
 /// A label without which a rule cannot match.
@@ -85,14 +90,18 @@ impl Rules {
         changed
     }
 
-    /// The Egresses of the ledger that select a Pod, the oldest first. If none does, it is the oldest other one.
-    pub fn selecting(&self, namespace: &Labels, pod: &Labels) -> Vec<Name> {
+    /// The versions that select a Pod: those of the ledger and then the others, each with the oldest first.
+    pub fn selecting(&self, namespace: &Labels, pod: &Labels) -> Arc<[Candidate]> {
         let anchors = anchors(namespace, pod).chain([Anchor::Anywhere]);
         let candidates = anchors.filter_map(|anchor| self.by_anchor.get(&anchor)).flatten();
         let matching = candidates.filter(|rule| rule.pods.matches(pod) && rule.namespaces.matches(namespace));
-        let mut ranked: Vec<(bool, &CreationKey)> = matching.map(|rule| (!rule.is_accepted, &rule.created)).collect();
-        ranked.sort_unstable();
-        let accepted = ranked.partition_point(|(is_other, _)| !*is_other);
-        ranked.into_iter().take(accepted.max(1)).map(|(_, created)| created.name.clone()).collect()
+        let mut ranked: Vec<&Arc<Rule>> = matching.collect();
+        ranked.sort_unstable_by(|a, b| (!a.is_accepted, &a.created).cmp(&(!b.is_accepted, &b.created)));
+        let ranked = ranked.into_iter().map(|rule| Candidate {
+            egress: rule.created.name.clone(),
+            is_accepted: rule.is_accepted,
+            steering: rule.steering.clone(),
+        });
+        ranked.collect()
     }
 }

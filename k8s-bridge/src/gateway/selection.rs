@@ -9,18 +9,21 @@ use holdfast_statemachine::command::Labels;
 use super::groups::{GroupId, LabelGroups, Overlaps};
 use super::pod_counts::{PodCounts, SelectedPod};
 use super::pod_selection::{PodSelection, explain};
+use super::precedence::{ByDestination, Winners};
 use super::rules::Rule;
 use crate::watch::pods::runtime_uid;
 
 /// What is known of one address of a Pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodAddress {
     /// The Pod's Node.
     pub node: Name,
     /// The UID by which the container runtime knows the Pod.
     pub uid: Name,
-    /// The oldest Egress that selects the Pod. The ledger may not have it, because it is new or refused.
+    /// The Egress for all destinations but the following. The ledger may not have it, because it is new or refused.
     pub egress: Option<Name>,
+    /// The destinations that have another Egress, or none.
+    pub by_destination: ByDestination,
 }
 
 /// A Pod that has a Node and a network of its own.
@@ -198,8 +201,9 @@ impl Selection {
     fn resolve(&self, address: IpAddr) -> Option<PodAddress> {
         let uid = self.owner(address)?;
         let Member { pod, group, .. } = self.members.get(uid)?;
-        let egress = self.groups.selecting(group)?.first().cloned();
-        Some(PodAddress { node: pod.node.clone(), uid: runtime_uid(uid).into(), egress })
+        let Winners { default, by_destination } = self.groups.selecting(group)?.winners(address);
+        let (egress, by_destination) = (default.clone(), by_destination.clone());
+        Some(PodAddress { node: pod.node.clone(), uid: runtime_uid(uid).into(), egress, by_destination })
     }
 
     fn owner(&self, address: IpAddr) -> Option<&Name> {
@@ -236,9 +240,9 @@ impl Selection {
     fn recount(&mut self, uid: &Name) {
         let member = self.members.get(uid).filter(|member| !member.is_deleted);
         let selected = member.and_then(|Member { pod, group, .. }| {
-            let egress = self.groups.selecting(group)?.first()?.clone();
+            let egresses = self.groups.selecting(group).filter(|it| !it.applied.is_empty())?.applied.clone();
             let is_awaited = !pod.is_terminating && pod.addresses.is_empty() && self.attachments(uid).next().is_none();
-            Some(SelectedPod { egress, awaited_on: is_awaited.then(|| pod.node.clone()) })
+            Some(SelectedPod { egresses, awaited_on: is_awaited.then(|| pod.node.clone()) })
         });
         self.counts.put(uid, selected);
     }

@@ -26,6 +26,7 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::objects::key::Key;
 use crate::objects::opaque_fields::OpaqueFields;
+use crate::objects::steering::Steering;
 use crate::objects::{AppliedTo, Egress, Kind, Object, ObjectMeta, Pod};
 use crate::translate::{self, annotations};
 use crate::watch::WatchEvent;
@@ -43,8 +44,9 @@ pub struct Tracker<L> {
     findings: Arc<Findings>,
     selection: Selection,
     cluster: ClusterParts,
-    /// What Egresses select as the API server has them, whether or not the ledger has accepted that.
-    written: HashMap<Name, Rule>,
+    /// What Egresses select as the API server has them, whether or not the ledger has accepted that, and whether
+    /// all their annotations can be read.
+    written: HashMap<Name, (Rule, bool)>,
     /// The Egresses that the API server has without a valid selector.
     selectorless: BTreeSet<Name>,
     /// The Node of each unfinished hostNetwork Pod.
@@ -52,6 +54,8 @@ pub struct Tracker<L> {
     rate_limit: CountRateLimit,
     /// The kinds whose first list is not complete.
     unlisted: BTreeSet<Kind>,
+    /// Who else gets the events of Nodes.
+    node_events: Option<mpsc::UnboundedSender<WatchEvent>>,
 }
 
 impl<L: Ledger> Tracker<L> {
@@ -69,7 +73,15 @@ impl<L: Ledger> Tracker<L> {
             host_pods: HashMap::new(),
             rate_limit: CountRateLimit::default(),
             unlisted: [Kind::Namespace, Kind::Node, Kind::Pod, Kind::Egress].into(),
+            node_events: None,
         }
+    }
+
+    /// Passes on the watch events of Nodes, so that they are watched only once.
+    pub fn share_nodes(&mut self) -> mpsc::UnboundedReceiver<WatchEvent> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.node_events = Some(sender);
+        receiver
     }
 
     /// Works until the future is dropped, or the informers have ended.
@@ -204,13 +216,22 @@ impl<L: Ledger> Tracker<L> {
             let tables = ledger.tables();
             tables.egresses().get(name).map(|row| (row.created.clone(), tables.egress_rest(name)))
         });
-        let recorded = row.and_then(|(created, rest)| rule(created, &OpaqueFields::from_text(&rest).applied_to));
-        let written = self.written.get(name).filter(|written| recorded.as_ref() != Some(*written)).cloned();
+        let row = row.map(|(created, rest)| (created, OpaqueFields::from_text(&rest)));
+        let written = self.written.get(name).cloned().map(|(written, is_readable)| match &row {
+            // Without this, a mistake in the destinations would send all traffic from the accepted IPs.
+            Some((_, accepted)) if !is_readable => Rule { steering: accepted.steering.clone().into(), ..written },
+            _ => written,
+        });
+        let recorded = row.and_then(|(created, fields)| rule(created, &fields.applied_to, fields.steering));
+        let written = written.filter(|written| recorded.as_ref() != Some(written));
         let accepted = recorded.map(|recorded| Rule { is_accepted: true, ..recorded });
         self.selection.put_egress(name, accepted.into_iter().chain(written).collect());
     }
 
     fn note(&mut self, sighting: WatchEvent) {
+        if let Some(events) = self.node_events.as_ref().filter(|_| sighting.is_about(Kind::Node)) {
+            drop(events.send(sighting.clone()));
+        }
         match sighting {
             WatchEvent::Version { live, labels } => match &live.object {
                 Ok(Object::Namespace(it)) => self.selection.put_namespace(it.metadata.name.clone(), labels),
@@ -237,7 +258,8 @@ impl<L: Ledger> Tracker<L> {
         self.cluster.put_static_node(name, egress.and_then(|it| it.metadata.annotations.get(annotations::STATIC_NODE)));
         let written = egress.and_then(|egress| {
             let created = CreationKey { seconds: created_at(&egress.metadata), revision: 0, name: name.clone() };
-            rule(created, &egress.spec.applied_to)
+            let (steering, is_readable) = translate::readable_steering(egress);
+            Some((rule(created, &egress.spec.applied_to, steering)?, is_readable))
         });
         if egress.is_some() && written.is_none() {
             self.selectorless.insert(name.clone());
@@ -292,7 +314,7 @@ fn created_at(metadata: &ObjectMeta) -> i64 {
 }
 
 /// A rule that is not accepted yet. `None` if the Egress selects nothing.
-fn rule(created: CreationKey, applied_to: &AppliedTo) -> Option<Rule> {
+fn rule(created: CreationKey, applied_to: &AppliedTo, steering: Steering) -> Option<Rule> {
     let (namespaces, pods) = translate::egress_selectors(&created.name, applied_to)?;
-    Some(Rule { created, is_accepted: false, namespaces, pods })
+    Some(Rule { created, is_accepted: false, namespaces, pods, steering: steering.into() })
 }

@@ -1,6 +1,6 @@
 //! The state shared by a replica's bridge and Egress gateway. Either may start or stop without the other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,6 +11,7 @@ use super::cluster::Cluster;
 use super::pod_queries::{ExplainRequest, NotListed, PodQueries};
 use super::pod_selection::PodSelection;
 use super::selection::PodAddress;
+use super::speaker_config::SpeakerConfig;
 use crate::status::{Realisation, Realisations};
 
 /// What has changed since the update before.
@@ -47,6 +48,9 @@ struct Subscription {
     has_whole: bool,
     /// What that source shares, whether or not there is a subscriber.
     queries: PodQueries,
+    /// The BGP configuration that this source has for each Node, and the Nodes for which it is new.
+    speakers: BTreeMap<Name, SpeakerConfig>,
+    changed_speakers: BTreeSet<Name>,
 }
 
 impl GatewayView {
@@ -95,6 +99,31 @@ impl GatewayView {
         // Either channel closes only when the leader session ends.
         explainer.send(request).await.map_err(|_| NotListed)?;
         answer.await.map_err(|_| NotListed)
+    }
+
+    /// What a Node's BGP speaker is to do. `None` while this leader does not know.
+    pub fn speaker(&self, node: &str) -> Option<SpeakerConfig> {
+        self.subscription().speakers.get(node).cloned()
+    }
+
+    /// The Nodes whose [`speaker`](GatewayView::speaker) has changed since the last call.
+    pub fn take_changed_speakers(&self) -> BTreeSet<Name> {
+        std::mem::take(&mut self.subscription().changed_speakers)
+    }
+
+    /// Changes or removes the BGP configuration of some Nodes, unless the source has ended.
+    pub(super) fn put_speakers(&self, source: u64, changes: Vec<(Name, Option<SpeakerConfig>)>) {
+        let mut subscription = self.subscription();
+        if subscription.source != source {
+            return;
+        }
+        for (node, config) in changes {
+            match config {
+                Some(config) => subscription.speakers.insert(node.clone(), config),
+                None => subscription.speakers.remove(&node),
+            };
+            subscription.changed_speakers.insert(node);
+        }
     }
 
     /// Changes what queries find, unless the source has ended.
@@ -153,6 +182,7 @@ impl Drop for Source {
         let mut subscription = self.view.subscription();
         subscription.source += 1;
         subscription.queries = PodQueries::default();
+        subscription.speakers.clear();
         subscription.has_whole = false;
     }
 }

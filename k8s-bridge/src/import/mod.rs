@@ -14,6 +14,7 @@ use kube::{Api, Client, Resource};
 use serde_json::Value;
 
 pub use plan::{Holder, Plan, Request};
+pub use ranges::checked_range;
 
 use crate::objects::Object;
 use crate::requests::{answered, list_all};

@@ -66,6 +66,12 @@ pub fn subnets(plugin: &Value, gateways: &[IpAddr]) -> Result<Vec<Subnet>, Strin
     }
 }
 
+/// Checks a range as whereabouts writes it.
+pub fn checked_range(text: &str) -> Result<String, &'static str> {
+    let allowed = "use a CIDR or FIRST-LAST/LENGTH that has at least one host address";
+    whereabouts(&json!({"range": text})).map(|_| text.to_owned()).map_err(|_| allowed)
+}
+
 fn whereabouts(ipam: &Value) -> Result<Vec<Vec<Subnet>>, String> {
     if !items(&ipam["addresses"]).is_empty() {
         return Err(not_allowed("addresses", &ipam["addresses"], "holdfast-ipam adds no static addresses"));

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use holdfast_statemachine::Name;
 use serde_json::{Map, Value};
 
+use crate::crds::bgp_policy;
 use crate::objects::problem::{FieldProblem, Place, Problem, shown};
 use crate::objects::{Kind, Object, ObjectRef, reference_of};
 use crate::translate;
@@ -246,8 +247,12 @@ impl Reader {
     fn other_kind(&mut self, place: Place, api_version: &str, kind: &str, value: &Value) {
         let object = reference_of(value);
         let Some(meant) = misspelt::meant(api_version, kind) else {
-            let note = format!("{place}: {object} ({api_version}) skipped: unsupported kind");
-            return self.note(note);
+            let why = if (api_version, kind) == (bgp_policy::API_VERSION, bgp_policy::KIND) {
+                "the ledger does not record BGPPolicies; apply it with kubectl"
+            } else {
+                "unsupported kind"
+            };
+            return self.note(format!("{place}: {object} ({api_version}) skipped: {why}"));
         };
         if meant.kind == kind && meant.api_version.is_none() {
             self.refuse(place, FieldProblem::mistyped(&object, "items", value.get("items"), "array"));

@@ -67,7 +67,8 @@ fn an_empty_list_holds_nothing() {
 fn other_kinds_are_skipped_with_a_line_each() {
     let text = "{apiVersion: v1, kind: ConfigMap, metadata: {namespace: ns, name: c}}\n---\n\
                 {apiVersion: crd.projectcalico.org/v1, kind: IPPool, metadata: {name: p}}\n---\n\
-                {apiVersion: x/v1, kind: AllowList, metadata: {name: l}, items: {}}\n";
+                {apiVersion: x/v1, kind: AllowList, metadata: {name: l}, items: {}}\n---\n\
+                {apiVersion: crd.antrea.io/v1alpha1, kind: BGPPolicy, metadata: {name: b}}\n";
     let manifests = read_text("x.yaml", text).expect("reads");
     assert_eq!(
         manifests.notes,
@@ -75,6 +76,8 @@ fn other_kinds_are_skipped_with_a_line_each() {
             "x.yaml: document 1 (line 1): ConfigMap ns/c (v1) skipped: unsupported kind",
             "x.yaml: document 2 (line 3): IPPool p (crd.projectcalico.org/v1) skipped: unsupported kind",
             "x.yaml: document 3 (line 5): AllowList l (x/v1) skipped: unsupported kind",
+            "x.yaml: document 4 (line 7): BGPPolicy b (crd.antrea.io/v1alpha1) skipped: the ledger does not record \
+             BGPPolicies; apply it with kubectl",
         ]
     );
 }

@@ -145,7 +145,7 @@ impl<L: Ledger> Feed<L> {
     fn queue_declarations(&self, changes: &[Change]) {
         let has = |is: fn(&statemachine::Event) -> bool| changes.iter().any(|change| is(&change.event));
         if has(|event| matches!(event, statemachine::Event::Rules { .. })) {
-            for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node, Kind::Pod] {
+            for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node, Kind::Pod, Kind::Egress] {
                 self.queues.reconcile.add_all(self.objects.cache.keys(kind));
             }
         }

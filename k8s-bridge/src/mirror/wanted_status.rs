@@ -16,7 +16,7 @@ use crate::objects::{Kind, Object};
 use crate::status::{
     IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, addresses_were_chosen, compare,
     cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
-    realised_status, refuse,
+    realised_status, refuse, steered,
 };
 use crate::watch::Live;
 
@@ -174,7 +174,7 @@ fn egress<L: Ledger>(
     realised: Option<&Realisations>,
 ) -> Option<WantedStatus> {
     let (cluster, term) = (ledger.cluster(), ledger.term());
-    let (row, rest, status) = ledger.read(|ledger| {
+    let (row, rest, mut status) = ledger.read(|ledger| {
         let row = ledger.tables().egresses().get(&key.name).filter(|row| row.uid == live.uid)?;
         let rest = ledger.tables().egress_rest(&key.name);
         let status = match realised {
@@ -183,6 +183,7 @@ fn egress<L: Ledger>(
         };
         Some((row.clone(), rest, status))
     })?;
+    status.conditions.extend(steered(&rest, realised.is_some(), row.stamp.at));
     let is_known = match (&live.object, live.asked()) {
         (Ok(Object::Egress(egress)), Some(Action::PutEgress(put))) => {
             let chosen = addresses_were_chosen(&egress.spec, &live.managers);

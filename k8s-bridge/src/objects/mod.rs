@@ -20,6 +20,7 @@ mod selector;
 pub(crate) mod spelling;
 mod stateful_set;
 pub(crate) mod static_pod;
+pub(crate) mod steering;
 pub mod text;
 
 use holdfast_statemachine::Name;

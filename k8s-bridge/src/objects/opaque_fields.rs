@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use holdfast_statemachine::Name;
 
+use crate::objects::steering::Steering;
 use crate::objects::{AppliedTo, Bandwidth};
 
 /// What `EgressRow::rest` holds, as JSON: always the same text for the same content, since fields stand in the order
@@ -17,6 +18,9 @@ pub(crate) struct OpaqueFields {
     /// How much traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) bandwidth: Option<Bandwidth>,
+    /// Which traffic, and by which of its IPs.
+    #[serde(default, skip_serializing_if = "Steering::is_default")]
+    pub(crate) steering: Steering,
 }
 
 impl OpaqueFields {

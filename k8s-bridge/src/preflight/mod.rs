@@ -11,12 +11,14 @@
 //! | `webhooks` | admission webhooks that would reject pools and Egresses |
 //! | `api_services` | unavailable aggregated APIs |
 //! | `rights` | the account's RBAC permissions |
+//! | `bgp` | the BGPPolicy CRD, and the permissions for it |
 //! | `storage` | storage classes and volumes |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
 //! | `cni` | CNI modes that bypass netfilter |
 
 mod antrea;
 mod api_services;
+mod bgp;
 mod check;
 mod cni;
 mod definitions;
@@ -45,15 +47,16 @@ pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Ve
 /// With a `cluster` the replicas run already, so storage and scheduling can only be warnings.
 pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &Plan) -> Vec<Check> {
     let is_new = cluster.is_none();
-    let (api, mut storage, nodes, cni, service_cidrs) = tokio::join!(
+    let (api, mut storage, nodes, cni, service_cidrs, bgp) = tokio::join!(
         api(client, mode, cluster, plan.installs_crds),
         storage::check(client, plan),
         nodes::check(client, plan, is_new),
         cni::check(client, plan.egress_gateway),
         async { if plan.egress_gateway { server::service_cidrs(client).await } else { None } },
+        Box::pin(bgp::check(client, plan)),
     );
     storage.required &= is_new;
-    api.into_iter().map(Check::from).chain([storage]).chain(nodes).chain(cni).chain(service_cidrs).collect()
+    api.into_iter().map(Check::from).chain([storage]).chain(nodes).chain(cni).chain(service_cidrs).chain(bgp).collect()
 }
 
 async fn api(client: &Client, mode: Mode, cluster: Option<&str>, installs_crds: bool) -> Vec<Finding> {

@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_statemachine::adopt::Mode;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
-use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
+use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::api::PostParams;
 use kube::{Api, Client};
 use serde_json::Value;
@@ -20,8 +20,15 @@ const NAMED_MAX: usize = 8;
 
 /// Asks for each right that the mode needs whether this account has it.
 pub async fn check(client: &Client, mode: Mode) -> Finding {
-    let about = "rights of this account";
-    let needed = needed(mode);
+    let file = match mode {
+        Mode::Standalone => "deploy/standalone/rbac.yaml",
+        Mode::Antrea => "deploy/antrea/rbac.yaml",
+    };
+    ask(client, "rights of this account", needed(mode), file).await
+}
+
+/// Asks for each of these rights, which `file` grants.
+pub async fn ask(client: &Client, about: &str, needed: Vec<ResourceAttributes>, file: &str) -> Finding {
     let total = needed.len();
     let asked = stream::iter(needed).map(|right| async move { Ok((is_granted(client, &right).await?, right)) });
     let answers: Result<Vec<(bool, ResourceAttributes)>, String> = asked.buffered(AT_A_TIME).try_collect().await;
@@ -35,10 +42,6 @@ pub async fn check(client: &Client, mode: Mode) -> Finding {
     let unnamed = missing.len().saturating_sub(NAMED_MAX);
     let rest = (unnamed > 0).then(|| format!("and {unnamed} more"));
     let named: Vec<String> = missing.into_iter().take(NAMED_MAX).chain(rest).collect();
-    let file = match mode {
-        Mode::Standalone => "deploy/standalone/rbac.yaml",
-        Mode::Antrea => "deploy/antrea/rbac.yaml",
-    };
     let todo =
         format!("apply your installation's manifests with kubectl, or grant this account the permissions in {file}");
     Finding::unfit(about, format!("missing RBAC permissions: {}", named.join(", ")), todo)
@@ -58,10 +61,15 @@ fn needed(mode: Mode) -> Vec<ResourceAttributes> {
         Mode::Standalone => STANDALONE,
         Mode::Antrea => ANTREA,
     };
+    granted(manifest, "ClusterRole")
+}
+
+/// The rights of a manifest's first `ClusterRole` or `Role`.
+pub fn granted(manifest: &str, kind: &str) -> Vec<ResourceAttributes> {
     let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).expect("a test reads our own manifest");
-    let role = objects.into_iter().find(|object| object["kind"] == "ClusterRole").unwrap_or_default();
-    let role: ClusterRole = serde_json::from_value(role).expect("a test reads our own manifest");
-    role.rules.iter().flatten().flat_map(of_rule).collect()
+    let role = objects.into_iter().find(|object| object["kind"] == kind).unwrap_or_default();
+    let rules: Vec<PolicyRule> = serde_json::from_value(role["rules"].clone()).expect("a test reads our own manifest");
+    rules.iter().flat_map(of_rule).collect()
 }
 
 fn of_rule(rule: &PolicyRule) -> Vec<ResourceAttributes> {

@@ -19,7 +19,7 @@ use crate::diagnostics::report::Report;
 use crate::events::feedback::Feedback;
 use crate::events::reminders::Reminders;
 use crate::events::{self, Recorder};
-use crate::gateway::{Findings, Source, Tracker};
+use crate::gateway::{BgpController, Findings, Source, Tracker};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
@@ -186,7 +186,8 @@ impl<L: Ledger> LeaderSession<L> {
         let findings = Arc::new(Findings::new(self.objects.clone(), self.queues.clone()));
         tasks.spawn(findings.clone().follow(source.view.clone(), self.ledger.term()));
         let (sender, sightings) = mpsc::unbounded_channel();
-        let tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
+        let mut tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
+        tasks.spawn(BgpController::new(source).run(self.objects.client.clone(), tracker.share_nodes()));
         tasks.spawn(tracker.run(self.objects.client.clone(), sightings));
         (findings, sender)
     }

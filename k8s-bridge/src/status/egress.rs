@@ -14,7 +14,7 @@ use crate::objects::opaque_fields::OpaqueFields;
 /// `spec` in the form in which it was written, with the addresses that the ledger chose. `rest` is the part of the spec
 /// that the ledger keeps without reading it.
 pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
-    let OpaqueFields { applied_to, bandwidth } = OpaqueFields::from_text(rest);
+    let OpaqueFields { applied_to, bandwidth, .. } = OpaqueFields::from_text(rest);
     let text = |address: IpAddr| Name::from(address.to_string());
     let addresses = row.items.iter().map(|item| item.asked.or(item.chosen).map(text));
     let pools = row.items.iter().filter_map(|item| item.pool.clone());

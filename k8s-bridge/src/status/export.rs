@@ -15,6 +15,8 @@ use super::egress::{egress_spec, egress_status};
 use super::pool::{external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_entries};
 use super::shape::{EgressStatus, ExternalIpPoolStatus, IpPoolStatus, time_of};
 use crate::diagnostics::reasons::ConditionReason;
+use crate::objects::opaque_fields::OpaqueFields;
+use crate::objects::steering::{Balance, Steering};
 use crate::objects::{EgressSpec, ExternalIpPoolSpec, IpPoolSpec, Kind};
 use crate::translate::{annotations, duration};
 
@@ -114,7 +116,14 @@ fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Expor
     let mut metadata = Metadata::new(name, &row.uid);
     // With revision 0 the seconds are those of the object's own timestamp, else those of its first entry.
     metadata.creation_timestamp = (row.created.revision == 0).then(|| time_of(row.created.seconds));
-    let spec = egress_spec(row, &ledger.tables().egress_rest(name));
+    let rest = ledger.tables().egress_rest(name);
+    let Steering { destinations, excluded, balance } = OpaqueFields::from_text(&rest).steering;
+    for (key, cidrs) in [(annotations::DESTINATIONS, destinations), (annotations::EXCLUDED_DESTINATIONS, excluded)] {
+        let cidrs: Vec<String> = cidrs.iter().map(ToString::to_string).collect();
+        metadata.annotations.extend((!cidrs.is_empty()).then(|| (key, cidrs.join(","))));
+    }
+    metadata.annotations.extend((balance != Balance::First).then(|| (annotations::BALANCE, balance.to_string())));
+    let spec = egress_spec(row, &rest);
     let mut status = egress_status(ledger, row, cluster);
     // Where agents realise Egresses, `True` means that they have done so, and no row says that.
     if ledger.liveness() != Liveness::Kubelet

@@ -8,6 +8,7 @@
 //! | `pool`, `egress` | build `spec` and `status` from rows |
 //! | `realised` | builds an Egress's `status` from the agents' reports |
 //! | `selected_pods` | adds the Pod count to an Egress's `status` |
+//! | `steering` | shows the destinations and the balance of an Egress |
 //! | `reservation` | builds a Reservation's `status` |
 //! | `completion` | completes a `status` from the live object, and decides whether to write it |
 //! | `awaited` | classifies a status update by who is waiting for it |
@@ -28,6 +29,7 @@ mod reservation;
 mod selected_pods;
 mod shape;
 mod size;
+mod steering;
 
 #[cfg(test)]
 mod tests;
@@ -56,3 +58,4 @@ pub use shape::{
     PodOwner, StatefulSetOwner, Usage, time_of,
 };
 pub use size::{STATUS_MAX, cut_to_size, json_bytes, left_out};
+pub use steering::steered;

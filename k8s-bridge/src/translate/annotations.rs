@@ -16,7 +16,7 @@
 //! Pod) replaces that of the Namespace even if it is empty, in which case no pool is used.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use holdfast_statemachine::address::{self, BadAddress};
 use holdfast_statemachine::command::{Contiguity, Extended, ReserveSpec, Retention, Selector};
@@ -45,6 +45,8 @@ pub const WHEN_DELETED: &str = "holdfast.dev/when-deleted";
 pub const COOL_DOWN: &str = "holdfast.dev/cool-down";
 /// Whether others wait for an address that cools down, even if no other one is left.
 pub const STRICT: &str = "holdfast.dev/strict-cool-down";
+/// The BGP router ID of a Node.
+pub const ROUTER_ID: &str = "node.antrea.io/bgp-router-id";
 /// Addresses in a pool's ranges that it must not give.
 pub const EXCLUDE: &str = "holdfast.dev/exclude";
 /// The Namespaces that may be given addresses of a pool.
@@ -53,6 +55,12 @@ pub const NAMESPACES: &str = "holdfast.dev/namespaces";
 pub const QUOTA: &str = "holdfast.dev/quota";
 /// The only Node that may host a static Egress IP.
 pub const STATIC_NODE: &str = "holdfast.dev/static-node";
+/// The CIDRs to which an Egress applies.
+pub const DESTINATIONS: &str = "holdfast.dev/destinations";
+/// The CIDRs to which an Egress does not apply.
+pub const EXCLUDED_DESTINATIONS: &str = "holdfast.dev/excluded-destinations";
+/// Which of an Egress's IPs a Pod uses.
+pub const BALANCE: &str = "holdfast.dev/balance";
 /// Lets a pool be deleted that is in use. Only the policies of `deploy/policies` read it.
 pub const DELETE_IN_USE: &str = "holdfast.dev/delete-in-use";
 /// The pools that StatefulSets of a Namespace may name. Only the policies of `deploy/policies` read it.
@@ -62,6 +70,8 @@ pub const IMPORT: &str = "holdfast.dev/import";
 
 /// The longest selector of Namespaces, in bytes.
 pub const SELECTOR_MAX: usize = 1_024;
+/// The most CIDRs in each list of an Egress. Two full lists of the longest IPv6 CIDRs fit into the ledger's row.
+pub const DESTINATIONS_MAX: usize = 128;
 
 /// The prefixes of which every annotation is known: Holdfast's own, and the one that Antrea has for addresses of Pods.
 const KNOWN: [&str; 2] = ["holdfast.dev", "ipam.antrea.io"];
@@ -86,7 +96,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every annotation that is read, where it counts, and the same in words. Fixed addresses count on Pods only for
 /// Antrea's agents, so that nobody is warned of them in mode `antrea`.
-const READ: [(&str, &[Site], &str); 16] = [
+const READ: [(&str, &[Site], &str); 20] = [
     (
         POOLS,
         &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
@@ -94,6 +104,7 @@ const READ: [(&str, &[Site], &str); 16] = [
     ),
     (FIXED, &[Site::PodTemplate, Site::Object(Kind::Pod)], "Pod templates (spec.template.metadata)"),
     (CAPACITY, &[Site::Object(Kind::Node)], "Nodes"),
+    (ROUTER_ID, &[Site::Object(Kind::Node)], "Nodes"),
     (HEADROOM, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
     (CONTIGUOUS, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
     (WHEN_SCALED, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
@@ -105,6 +116,9 @@ const READ: [(&str, &[Site], &str); 16] = [
     (QUOTA, &[Site::Object(Kind::IpPool)], "IPPools"),
     (IMPORT, &[Site::Object(Kind::IpPool)], "IPPools"),
     (STATIC_NODE, &[Site::Object(Kind::Egress)], "Egresses"),
+    (DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
+    (EXCLUDED_DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
+    (BALANCE, &[Site::Object(Kind::Egress)], "Egresses"),
     (DELETE_IN_USE, POOL_KINDS, "IPPools and ExternalIPPools"),
     (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
 ];
@@ -157,7 +171,7 @@ pub struct Fault {
 }
 
 impl Fault {
-    fn new(value: &str, allowed: impl Into<String>) -> Fault {
+    pub(super) fn new(value: &str, allowed: impl Into<String>) -> Fault {
         Fault { value: value.to_owned(), allowed: allowed.into() }
     }
 }
@@ -175,12 +189,12 @@ pub fn is_object_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(label)
 }
 
-fn items(value: &str) -> impl Iterator<Item = &str> {
+pub(super) fn items(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 /// Refuses a list that is longer than the ledger takes.
-fn short<T>(list: Vec<T>, most: usize) -> Result<Vec<T>, Fault> {
+pub(super) fn short<T>(list: Vec<T>, most: usize) -> Result<Vec<T>, Fault> {
     let is_short = list.len() <= most;
     if is_short { Ok(list) } else { Err(Fault::new(&format!("{} items", list.len()), format!("at most {most}"))) }
 }
@@ -282,6 +296,12 @@ fn after(value: &str, else_allowed: &str) -> Result<Retention, Fault> {
 /// How many Egress addresses a Node may host. Numbers that are out of bounds are allowed.
 pub fn capacity(value: &str) -> Result<i64, Fault> {
     value.parse().map_err(|_| Fault::new(value, "an integer"))
+}
+
+/// Reads [`ROUTER_ID`].
+pub fn router_id(value: &str) -> Result<Ipv4Addr, Fault> {
+    let id = value.trim().parse::<Ipv4Addr>().ok().filter(|id| !id.is_unspecified());
+    id.ok_or_else(|| Fault::new(value, "an IPv4 address other than 0.0.0.0"))
 }
 
 /// How long a freed address is kept from others, in milliseconds.

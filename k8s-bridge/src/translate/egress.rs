@@ -9,11 +9,13 @@ use holdfast_statemachine::row::EgressItemRow;
 use holdfast_statemachine::{Name, Tables, address};
 
 use super::annotations;
+use super::steering::steering;
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
 use crate::diagnostics::reasons::EventReason;
 use crate::objects::opaque_fields::OpaqueFields;
+use crate::objects::steering::Steering;
 use crate::objects::{AppliedTo, Egress, EgressSpec, Kind, ObjectRef};
 
 /// The most addresses of one Egress.
@@ -30,9 +32,13 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
     let items = if plural { plural_items(spec, diagnostics) } else { singular_items(spec, diagnostics) };
     selectors(&spec.applied_to, diagnostics);
     check_static_node(egress, &items, diagnostics);
-    let rest = OpaqueFields { applied_to: spec.applied_to.clone(), bandwidth: spec.bandwidth.clone() }.to_text();
+    let (applied_to, bandwidth) = (spec.applied_to.clone(), spec.bandwidth.clone());
+    let rest = OpaqueFields { applied_to, bandwidth, steering: steering(&metadata.annotations, diagnostics) }.to_text();
     if rest.len() > PutEgress::REST_MAX {
-        let allowed = format!("appliedTo and bandwidth together must not exceed {} bytes of JSON", PutEgress::REST_MAX);
+        let allowed = format!(
+            "appliedTo, bandwidth and destinations together must not exceed {} bytes of JSON",
+            PutEgress::REST_MAX
+        );
         diagnostics.refuse("spec.appliedTo", &rest, allowed);
     }
     PutEgress {
@@ -72,6 +78,13 @@ pub fn selects(name: &Name, applied_to: &AppliedTo) -> Option<(Selector, Selecto
     let mut diagnostics = Diagnostics::new(reference(name));
     let both = selectors(applied_to, &mut diagnostics);
     diagnostics.finish(None).ok().and(both)
+}
+
+/// The annotations of an Egress that can be read, and whether these are all.
+pub(crate) fn readable_steering(egress: &Egress) -> (Steering, bool) {
+    let mut diagnostics = Diagnostics::new(reference(&egress.metadata.name));
+    let readable = steering(&egress.metadata.annotations, &mut diagnostics);
+    (readable, diagnostics.finish(None).is_ok())
 }
 
 fn reference(name: &Name) -> ObjectRef {

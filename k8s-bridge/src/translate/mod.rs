@@ -5,7 +5,7 @@
 //! gets the lower addresses: by `creationTimestamp`, then name. Objects without a timestamp follow in input order.
 //!
 //! The meaning of each field and annotation is documented in the module that reads it: [`annotations`], `namespace`,
-//! `networks`, `pool`, `node`, `pod`, `stateful_set`, `egress`.
+//! `networks`, `pool`, `node`, `pod`, `stateful_set`, `egress`, `steering`.
 
 mod accepted;
 pub mod annotations;
@@ -17,6 +17,7 @@ mod node;
 mod pod;
 mod pool;
 mod stateful_set;
+mod steering;
 mod translated;
 mod uid;
 mod validation;
@@ -25,13 +26,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
-    DeleteEgress, DeleteNode, DeletePool, Grant, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant, ReleaseReservation,
-    ReserveSpec, StatefulSetId,
+    DeleteEgress, DeleteNode, DeletePool, Extended, Grant, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant,
+    ReleaseReservation, ReserveSpec, Selector, StatefulSetId,
 };
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
 
 pub use accepted::Accepted;
+pub(crate) use egress::readable_steering;
 pub use egress::{selects as egress_selectors, shared_with};
 pub use networks::Surroundings;
 pub use pod::{
@@ -43,9 +45,17 @@ pub use translated::{Extension, Translated, Warning};
 
 use crate::objects::key::Key;
 use crate::objects::problem::FieldProblem;
-use crate::objects::{Namespace, Object, ObjectRef};
+use crate::objects::steering::Balance;
+use crate::objects::{LabelSelector, Namespace, Object, ObjectRef};
 use uid::uid;
 use validation::Diagnostics;
+
+/// Validates the label selector at this path of an object that the ledger does not record.
+pub(crate) fn selector(object: ObjectRef, at: &str, written: &LabelSelector) -> Result<Selector, Vec<FieldProblem>> {
+    let mut diagnostics = Diagnostics::new(object);
+    let selector = diagnostics.selector(at, written);
+    diagnostics.finish(None).map(|_| selector)
+}
 
 /// What a set of objects asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,6 +117,7 @@ pub fn translate_among(
             extension.exclude = pool::exclude(object.metadata(), put, excluded, &mut diagnostics);
         }
         (Object::Node(node), _) => extension.addresses = node::addresses(node),
+        (Object::Egress(egress), _) => extension.is_zonal = readable_steering(egress).0.balance == Balance::Zone,
         _ => {}
     }
     Ok(Translated { extension, ..diagnostics.finish(action)? })
@@ -165,7 +176,7 @@ pub fn plan<'a>(
     }
     plan.commands = pods_after_their_templates(plan.commands, &named);
     let egresses = plan.commands.iter().filter_map(|command| match &command.action {
-        Action::PutEgress(put) => Some(put),
+        Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => Some(put),
         _ => None,
     });
     plan.warnings.extend(egress::shared_among(egresses));
@@ -188,7 +199,7 @@ fn pods_after_their_templates(commands: Vec<Command>, named: &BTreeMap<usize, Ve
             let spec = specs.get(id).filter(|spec| spec.wanted().contains(ordinal));
             u8::from(spec.is_some_and(|spec| named.get(&at) == Some(&spec.fixed)))
         }
-        Action::PutEgress(_) => 2,
+        Action::PutEgress(_) | Action::Extended(Extended::ZonalEgress(_)) => 2,
         _ => 0,
     };
     let ranks: Vec<u8> = commands.iter().enumerate().map(rank).collect();

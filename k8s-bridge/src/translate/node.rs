@@ -31,6 +31,9 @@ pub(super) fn node(node: &Node, diagnostics: &mut Diagnostics) -> PutNode {
         }
         used
     });
+    // The ledger has no use for the router ID, but this reports a mistake in it.
+    let (key, used) = (annotations::ROUTER_ID, "the default router ID");
+    diagnostics.option(&metadata.annotations, key, annotations::router_id, None, used);
     let ready =
         node.status.conditions.iter().all(|condition| &*condition.kind != "Ready" || &*condition.status == "True");
     let is_out_of_service = node.spec.taints.iter().any(|taint| &*taint.key == OUT_OF_SERVICE);

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use holdfast_statemachine::command::Extended;
 use holdfast_statemachine::{Action, Range};
 
 use crate::diagnostics::reasons::EventReason;
@@ -41,11 +42,12 @@ pub struct Translated {
     pub unread: Vec<FieldProblem>,
 }
 
-/// The addresses that a pool or a Node keeps from being allocated.
+/// The addresses that a pool or a Node keeps from being allocated, and whether an Egress is zonal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extension {
     pub(super) exclude: Vec<Range>,
     pub(super) addresses: Vec<IpAddr>,
+    pub(super) is_zonal: bool,
 }
 
 impl Extension {
@@ -54,6 +56,7 @@ impl Extension {
         match action {
             Action::PutPool(put) => Action::pool_excluding(put, self.exclude),
             Action::PutNode(put) => Action::node_at(put, self.addresses),
+            Action::PutEgress(put) if self.is_zonal => Action::Extended(Extended::ZonalEgress(put)),
             action => action,
         }
     }

@@ -25,6 +25,12 @@ pub enum ConditionType {
     Accepted,
     /// Whether each replica of a StatefulSet has its addresses.
     Granted,
+    /// Present only on an Egress with destinations or a balance: whether these are in effect.
+    Steered,
+    /// Whether Holdfast serves every field that a BGPPolicy sets.
+    Supported,
+    /// Whether every peer of a BGPPolicy has a password.
+    Authenticated,
 }
 
 impl fmt::Display for ConditionType {
@@ -70,6 +76,8 @@ reasons! {
     MALFORMED = "Malformed";
     /// The ledger has never accepted a StatefulSet.
     NOT_ACCEPTED = "NotAccepted";
+    /// The controller runs without the Egress gateway.
+    NO_GATEWAY = "NoGateway";
     /// A pool has no free address.
     NONE_FREE = "NoneFree";
     /// Some of a StatefulSet's IPs are missing from the IPPool status that Antrea's agents read.
@@ -82,6 +90,20 @@ reasons! {
     TOO_LARGE = "TooLarge";
     /// The API server rejects an update.
     WRITE_FAILED = "WriteFailed";
+    /// A BGPPolicy has no peers, or does not advertise egress IPs.
+    NOTHING_ADVERTISED = "NothingAdvertised";
+    /// An older BGPPolicy selects some of the same Nodes.
+    OLDER_POLICY = "OlderPolicy";
+    /// A BGPPolicy sets only fields that Holdfast serves.
+    SUPPORTED = "Supported";
+    /// A BGPPolicy sets fields that Holdfast ignores.
+    UNSUPPORTED_FIELDS = "UnsupportedFields";
+    /// Every BGP peer has a password.
+    PASSWORDS_SET = "PasswordsSet";
+    /// A BGP peer has no password.
+    NO_PASSWORD = "NoPassword";
+    /// The Secret of BGP passwords cannot be read.
+    SECRET_UNREADABLE = "SecretUnreadable";
 }
 
 impl From<&Waiting> for ConditionReason {

@@ -70,6 +70,10 @@ pub enum EventReason {
     AddressWithheld,
     /// Another host answered a probe for a Pod's address.
     AddressConflict,
+    /// A BGPPolicy has ignored fields, advertises nothing, or loses Nodes to an older one.
+    NotFullyApplied,
+    /// A BGP password is missing or too long, or its Secret cannot be read.
+    PasswordUnavailable,
 }
 
 /// The priority of an Event when the rate limit is reached.

@@ -72,9 +72,22 @@ conditions:
     status: "False"
     reason: OlderEgress
     meaning: >-
-      With the egress gateway: an older Egress, named in the message, takes precedence for some selected Pods. The
-      condition is absent otherwise.
-    remedy: If that is unintended, narrow the `appliedTo` of one of them.
+      With the egress gateway: an older Egress, named in the message, takes precedence for some selected Pods,
+      because it has the same destination. The condition is absent otherwise.
+    remedy: If that is unintended, narrow the `appliedTo` or the destinations of one of them.
+  - condition: Steered
+    object: Egress
+    status: "True"
+    reason: InForce
+    meaning: >-
+      The message shows the destinations and the balance that are in effect. Without these annotations the condition
+      is absent.
+  - condition: Steered
+    object: Egress
+    status: "False"
+    reason: NoGateway
+    meaning: The Egress has destinations or a balance, which only the egress gateway implements.
+    remedy: Enable the [egress gateway](../egress-gateway.md), or remove the annotations.
   - condition: SpecWritten
     object: Egress
     status: "False"
@@ -123,6 +136,69 @@ conditions:
     reason: NotAccepted
     meaning: The StatefulSet has never been valid.
     remedy: See the `Accepted` condition.
+  - condition: Accepted
+    object: BGPPolicy
+    status: "True"
+    reason: InForce
+    meaning: The spec is in effect.
+  - condition: Accepted
+    object: BGPPolicy
+    status: "False"
+    reason: Malformed
+    meaning: The spec is invalid. Running agents keep their BGP configuration.
+    remedy: Fix the field that the message names.
+  - condition: Accepted
+    object: BGPPolicy
+    status: "False"
+    reason: NothingAdvertised
+    meaning: It lacks `advertisements.egress` or peers. It still takes precedence over newer policies.
+    remedy: Add them.
+  - condition: Accepted
+    object: BGPPolicy
+    status: "False"
+    reason: SecretUnreadable
+    meaning: The leader has not been able to read the passwords. Running agents keep their BGP configuration.
+    remedy: See the `Authenticated` condition.
+  - condition: Supported
+    object: BGPPolicy
+    status: "True"
+    reason: Supported
+    meaning: No ignored field differs from its default.
+  - condition: Supported
+    object: BGPPolicy
+    status: "False"
+    reason: UnsupportedFields
+    meaning: Holdfast ignores the fields that the message names. The rest applies.
+    remedy: Remove them.
+  - condition: Authenticated
+    object: BGPPolicy
+    status: "True"
+    reason: PasswordsSet
+    meaning: Every peer has a TCP MD5 password.
+  - condition: Authenticated
+    object: BGPPolicy
+    status: "False"
+    reason: NoPassword
+    meaning: The Secret or the key of a peer is missing, so that session has no password.
+    remedy: If that is unintended, add the key that the message names.
+  - condition: Authenticated
+    object: BGPPolicy
+    status: "False"
+    reason: Malformed
+    meaning: A password is longer than 80 bytes, so its session stays down.
+    remedy: Shorten it.
+  - condition: Authenticated
+    object: BGPPolicy
+    status: "False"
+    reason: SecretUnreadable
+    meaning: The Secret cannot be read. Sessions keep their passwords.
+    remedy: Apply the RBAC permissions in `deploy/options/egress-gateway/bgp.yaml`.
+  - condition: AppliedToAll
+    object: BGPPolicy
+    status: "False"
+    reason: OlderPolicy
+    meaning: An older BGPPolicy takes precedence on some selected Nodes. The condition is absent otherwise.
+    remedy: If that is unintended, narrow the `nodeSelector` of one of them.
 
 waiting:
   - reason: UnknownPool
@@ -394,6 +470,16 @@ events:
     object: StatefulSet, Pod, Egress, pools, Node
     meaning: An owner keeps an IP that is a Node's, the subnet's network or broadcast address, or excluded by the pool.
     remedy: Move the owner to another IP.
+  - reason: NotFullyApplied
+    type: Warning
+    object: BGPPolicy
+    meaning: It has fields that Holdfast ignores, advertises nothing, or loses Nodes to an older policy.
+    remedy: See the message.
+  - reason: PasswordUnavailable
+    type: Warning
+    object: BGPPolicy
+    meaning: The Secret `antrea-bgp-passwords` cannot be read, or a peer's password in it is missing or too long.
+    remedy: See the message.
   - reason: AdoptConflict
     type: Warning
     object: any

@@ -1,4 +1,5 @@
 //! Tests of Pod selection and of the tracker.
 
 mod model;
+mod precedence;
 mod tracking;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{Labels, Operator, Requirement, Selector};
@@ -49,7 +50,7 @@ fn step() -> impl Strategy<Value = Step> {
         let rules = [(true, accepted), (false, written)].into_iter().filter_map(|(is_accepted, version)| {
             let (seconds, namespaces, pods) = version?;
             let created = CreationKey { seconds, revision: 0, name: name.clone() };
-            Some(Rule { created, is_accepted, namespaces, pods })
+            Some(Rule { created, is_accepted, namespaces, pods, steering: Arc::default() })
         });
         Step::Egress(name.clone(), rules.collect())
     });
@@ -119,7 +120,7 @@ impl Model {
         owners.extend(self.attached.clone());
         let named = owners.into_iter().filter_map(|(address, uid)| {
             let egress = self.selecting(&uid, true)?.into_iter().chain(self.selecting(&uid, false)?).next();
-            Some((address, PodAddress { node: self.pods[&uid].0.node.clone(), uid, egress }))
+            Some((address, PodAddress { node: self.pods[&uid].0.node.clone(), uid, egress, ..PodAddress::default() }))
         });
         named.collect()
     }

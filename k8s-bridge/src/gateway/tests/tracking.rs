@@ -353,3 +353,59 @@ async fn a_pod_is_explained_while_the_pods_are_listed() {
     fixture.source = None;
     assert_eq!(fixture.view.explain_pod("db", "a").await, Err(NotListed));
 }
+
+/// An Egress for all Pods, with these annotations.
+fn annotated(name: &str, annotations: &Value) -> Value {
+    let mut it = egress(&json!({"podSelector": {}}));
+    (it["metadata"]["name"], it["metadata"]["uid"]) = (name.into(), name.into());
+    it["metadata"]["annotations"] = annotations.clone();
+    it
+}
+
+/// The last that the updates say about a Pod's Egresses, until the tracker rests.
+async fn egresses(fixture: &mut Fixture) -> String {
+    let mut last = "unchanged".to_owned();
+    while let Some(update) = fixture.next().await {
+        for pod in update.pods.into_iter().filter_map(|(_, pod)| pod) {
+            last = format!("{:?} {:?}", pod.egress, pod.by_destination);
+        }
+    }
+    last
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_counts_for_each_egress_that_gets_a_destination() {
+    let mut fixture = Fixture::new();
+    fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    for (name, annotations) in [
+        ("all", json!({"holdfast.dev/excluded-destinations": "198.18.0.0/15"})),
+        ("bank", json!({"holdfast.dev/destinations": "192.0.2.0/24"})),
+        ("copy", json!({"holdfast.dev/destinations": "192.0.2.0/24"})),
+    ] {
+        fixture.ledger.apply(fixture.show::<Egresses>(annotated(name, &annotations)));
+    }
+    let expected = r#"Some("all") [(None, [198.18.0.0/15]), (Some("bank"), [192.0.2.0/24])]"#;
+    assert_eq!(egresses(&mut fixture).await, expected);
+    assert_eq!(format!("{:?}", fixture.view.selected_pods()), r#"{"all": 1, "bank": 1, "copy": 0}"#);
+    let older = ["all", "bank", "copy"].map(|name| fixture.findings.older(&name.into()).expect("Pods are listed"));
+    assert_eq!(format!("{older:?}"), r#"[{}, {}, {"bank"}]"#);
+    let expected = "Egress all selects it for all destinations except 198.18.0.0/15; Egress bank selects it for \
+        192.0.2.0/24; Egress copy selects it for 192.0.2.0/24. The longest prefix takes precedence, and then the oldest \
+        Egress.";
+    assert_eq!(fixture.why("a").await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mistake_in_the_destinations_claims_all_for_a_new_egress_and_no_more_for_an_accepted_one() {
+    let mut fixture = Fixture::new();
+    fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    let bank = |cidrs: &str| annotated("bank", &json!({"holdfast.dev/destinations": cidrs}));
+    assert!(fixture.show::<Egresses>(bank("192.0.2/24")).is_empty(), "it is refused");
+    assert_eq!(egresses(&mut fixture).await, r#"Some("bank") []"#);
+    fixture.ledger.apply(fixture.show::<Egresses>(bank("192.0.2.0/24")));
+    assert_eq!(egresses(&mut fixture).await, r#"None [(Some("bank"), [192.0.2.0/24])]"#);
+    assert!(fixture.show::<Egresses>(bank("192.0.2.0/24, 198.18/15")).is_empty(), "it is refused");
+    assert_eq!(egresses(&mut fixture).await, "unchanged");
+}

@@ -1,6 +1,6 @@
 //! Tests of the single-IP and multi-IP forms of an Egress.
 
-use holdfast_statemachine::command::EgressItem;
+use holdfast_statemachine::command::{EgressItem, Extended};
 
 use super::*;
 
@@ -110,4 +110,61 @@ fn a_static_node_needs_a_name_and_an_egress_without_a_pool() {
         warned("node-1", "externalIPPool: p"),
         format!("{field} has no effect here: it applies only to Egresses without an ExternalIPPool")
     );
+}
+
+fn annotated(annotations: &str) -> String {
+    egress_of("externalIPPool: p").replace("{name: e}", &format!("{{name: e, annotations: {{{annotations}}}}}"))
+}
+
+#[test]
+fn destinations_and_balance_are_stored_in_one_form_and_shown() {
+    let rest = |annotations: &str| put_egress(&annotated(annotations)).rest;
+    assert_eq!(rest("holdfast.dev/balance: first, holdfast.dev/excluded-destinations: ''"), rest(""));
+    assert_eq!(crate::status::steered(&rest(""), true, 0), None);
+    let stored = rest(
+        "holdfast.dev/destinations: ' 2001:DB8:0::/32, 10.0.0.0/8,,10.0.0.0/8', holdfast.dev/balance: zone, \
+         holdfast.dev/excluded-destinations: 10.1.0.0/16",
+    );
+    let shown = |has_gateway| crate::status::steered(&stored, has_gateway, 0).expect("it has annotations");
+    assert_eq!(shown(true).message, "applies to 10.0.0.0/8, 2001:db8::/32 except 10.1.0.0/16; balance is zone");
+    assert_eq!((shown(true).status, shown(false).status), ("True", "False"));
+}
+
+#[test]
+fn only_the_balance_zone_changes_the_placement() {
+    let is_zonal = |annotations: &str| {
+        matches!(actions(&annotated(annotations))[..], [Action::Extended(Extended::ZonalEgress(_))])
+    };
+    assert_eq!(["", "holdfast.dev/balance: spread", "holdfast.dev/balance: zone"].map(is_zonal), [false, false, true]);
+}
+
+#[test]
+fn a_mistake_in_destinations_or_balance_refuses_the_egress() {
+    let many: Vec<String> = (0..=128).map(|n| format!("10.{n}.0.0/16")).collect();
+    let many = many.join(",");
+    for (key, value, allowed) in [
+        ("destinations", " , ", "at least one CIDR"),
+        ("destinations", "10.0.0.0/8 11.0.0.0/8", "comma-separated"),
+        ("destinations", "10.0.0.0/33", "comma-separated"),
+        ("destinations", "010.0.0.0/8", "comma-separated"),
+        ("destinations", "::ffff:10.0.0.0/104", "comma-separated"),
+        ("destinations", "example.com", "comma-separated"),
+        ("destinations", "10.0.0.1", "write 10.0.0.1/32"),
+        ("destinations", many.as_str(), "at most 128"),
+        ("excluded-destinations", "2001:db8::1/32", "write 2001:db8::/32 or 2001:db8::1/128"),
+        ("balance", "Spread", "first, spread or zone"),
+    ] {
+        let found = problems(&annotated(&format!("holdfast.dev/{key}: '{value}'")));
+        let field = format!("metadata.annotations[holdfast.dev/{key}]");
+        assert!(matches!(&found[..], [it] if it.starts_with(&field) && it.contains(allowed)), "{value}: {found:?}");
+    }
+}
+
+#[test]
+fn the_longest_lists_fit_and_an_excluded_destination_is_reported() {
+    let longest: Vec<String> = (0..128).map(|n| format!("{}{:x}/128", "ffff:".repeat(7), 0xf000 + n)).collect();
+    let longest = longest.join(",");
+    let both = format!("holdfast.dev/destinations: '{longest}', holdfast.dev/excluded-destinations: '{longest}'");
+    let warned = warnings(&annotated(&both));
+    assert!(matches!(&warned[..], [it] if it.contains("f000/128 has no effect")), "{warned:?}");
 }

@@ -42,8 +42,8 @@ fn problems(yaml: &str) -> Vec<String> {
 macro_rules! only {
     ($name:ident, $variant:ident, $type:ty) => {
         fn $name(yaml: &str) -> $type {
-            let mut found =
-                actions(yaml).into_iter().filter_map(|a| if let Action::$variant(it) = a { Some(it) } else { None });
+            let plain = actions(yaml).into_iter().map(|a| a.plain().into_owned());
+            let mut found = plain.filter_map(|a| if let Action::$variant(it) = a { Some(it) } else { None });
             let one = found.next().expect("there is one");
             assert_eq!(found.next(), None, "there is but one");
             one

@@ -1,0 +1,144 @@
+//! Keeps the BGP configuration of every Node up to date during one leader session.
+
+use std::sync::Arc;
+
+use holdfast_statemachine::Name;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::{Api, Client};
+use tokio::sync::{mpsc, watch};
+use tracing::warn;
+
+use super::index::PolicyIndex;
+use super::listing::{Listing, Watcher};
+use super::passwords::{Passwords, SECRET};
+use super::policy::Policy;
+use super::report::{PolicyReport, SecretState};
+use super::writer;
+use crate::crds::bgp_policy::{DEFINITION, GROUP, KIND, PLURAL, VERSION};
+use crate::gateway::view::{GatewayView, Source};
+use crate::objects::{Kind, Object};
+use crate::watch::WatchEvent;
+
+/// The most events of Nodes that are read at once. It is a page of a list.
+const BATCH: usize = 500;
+
+/// Watches BGPPolicies and their Secret, and publishes what each Node's speaker is to do.
+pub struct BgpController {
+    view: Arc<GatewayView>,
+    source: u64,
+    index: PolicyIndex,
+    has_nodes: bool,
+    policies: Listing,
+    /// Why the Secret cannot be read now.
+    secret_failure: Option<String>,
+}
+
+impl BgpController {
+    /// A controller that publishes for as long as `source` lasts.
+    pub fn new(source: &Source) -> BgpController {
+        BgpController {
+            view: source.view.clone(),
+            source: source.number,
+            index: PolicyIndex::default(),
+            has_nodes: false,
+            policies: Listing::default(),
+            secret_failure: None,
+        }
+    }
+
+    /// Works until the future is dropped, or the informer of Nodes has ended.
+    pub async fn run(self, client: Client, nodes: mpsc::UnboundedReceiver<WatchEvent>) {
+        let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(GROUP, VERSION, KIND), PLURAL);
+        let api = Api::<DynamicObject>::all_with(client.clone(), &resource);
+        let of_policies = Watcher { api: api.clone(), fields: None, definition: Some(DEFINITION), what: "BGPPolicies" };
+        let secret_name = format!("{}/{SECRET}", client.default_namespace());
+        let of_secret = Watcher {
+            api: Api::default_namespaced_with(client, &ApiResource::erase::<Secret>(&())),
+            // With this selector, RBAC can limit a list and a watch to one name.
+            fields: Some(format!("metadata.name={SECRET}")),
+            definition: None,
+            what: "the Secret of BGP passwords",
+        };
+        let (put_policies, policies) = watch::channel(Listing::default());
+        let (put_secret, secret) = watch::channel(Listing::default());
+        let (put_reports, reports) = watch::channel(Vec::new());
+        tokio::select! {
+            () = Box::pin(of_policies.run(put_policies)) => {}
+            () = Box::pin(of_secret.run(put_secret)) => {}
+            () = Box::pin(writer::write(api, reports)) => {}
+            () = self.follow(nodes, policies, secret, &secret_name, put_reports) => {}
+        }
+    }
+
+    async fn follow(
+        mut self,
+        mut nodes: mpsc::UnboundedReceiver<WatchEvent>,
+        mut policies: watch::Receiver<Listing>,
+        mut secret: watch::Receiver<Listing>,
+        secret_name: &str,
+        reports: watch::Sender<Vec<PolicyReport>>,
+    ) {
+        let mut needs_reports = false;
+        loop {
+            let mut batch = Vec::new();
+            tokio::select! {
+                received = nodes.recv_many(&mut batch, BATCH) => if received == 0 {
+                    return;
+                },
+                Ok(()) = policies.changed() => {
+                    self.note_policies(policies.borrow_and_update().clone());
+                    needs_reports = true;
+                }
+                Ok(()) = secret.changed() => {
+                    self.note_secret(&secret.borrow_and_update());
+                    needs_reports = true;
+                }
+            }
+            for event in batch {
+                self.note_node(event);
+            }
+            let Some(objects) = self.policies.objects.as_ref().filter(|_| self.has_nodes) else { continue };
+            if self.index.has_changed() {
+                self.view.put_speakers(self.source, self.index.take_changes());
+                needs_reports = true;
+            }
+            // A new leader does not report on the Secret before it has asked for it.
+            let was_asked = self.index.passwords().is_some() || self.secret_failure.is_some();
+            if was_asked && std::mem::take(&mut needs_reports) {
+                let state = SecretState { name: secret_name, failure: self.secret_failure.as_deref() };
+                let all = objects.values().filter_map(|object| PolicyReport::new(object, &self.index, &state));
+                reports.send_replace(all.collect());
+            }
+        }
+    }
+
+    fn note_policies(&mut self, listing: Listing) {
+        let objects = listing.objects.iter().flatten();
+        self.index.put_policies(objects.map(|(name, it)| (Name::from(name.as_str()), Policy::read(it))).collect());
+        self.policies = listing;
+    }
+
+    fn note_secret(&mut self, listing: &Listing) {
+        if let Some(objects) = &listing.objects {
+            let passwords = Passwords::read(objects.get(SECRET).map(Arc::as_ref));
+            if !passwords.has_secret && self.index.passwords().is_some_and(|before| before.has_secret) {
+                warn!("Secret {SECRET} was deleted; BGP sessions no longer have passwords");
+            }
+            self.index.put_passwords(passwords);
+        }
+        self.secret_failure.clone_from(&listing.failure);
+    }
+
+    fn note_node(&mut self, event: WatchEvent) {
+        match event {
+            WatchEvent::Version { live, .. } => {
+                if let Ok(Object::Node(node)) = &live.object {
+                    self.index.put_node(node);
+                }
+            }
+            WatchEvent::Gone { key, .. } => self.index.delete_node(&key.name),
+            WatchEvent::Listed(kind) => self.has_nodes |= kind == Kind::Node,
+        }
+    }
+}

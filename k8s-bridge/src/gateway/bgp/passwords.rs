@@ -1,0 +1,49 @@
+//! Reads the Secret that has the TCP MD5 keys of BGP sessions.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kube::api::DynamicObject;
+
+use crate::gateway::speaker_config::{BgpPeer, Password};
+
+/// The Secret's name, as in Antrea. It is in the controller's Namespace.
+pub const SECRET: &str = "antrea-bgp-passwords";
+/// `TCP_MD5SIG_MAXKEYLEN` of Linux.
+pub const PASSWORD_MAX: usize = 80;
+
+/// The passwords by peer address and ASN.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Passwords {
+    pub has_secret: bool,
+    by_peer: BTreeMap<(IpAddr, u32), Password>,
+}
+
+impl Passwords {
+    pub fn read(secret: Option<&DynamicObject>) -> Passwords {
+        let data = secret.and_then(|it| it.data["data"].as_object()).into_iter().flatten();
+        let by_peer = data.filter_map(|(key, value)| {
+            let bytes = STANDARD.decode(value.as_str()?).ok().filter(|it| !it.is_empty())?;
+            Some((peer_of(key)?, Password(bytes.into())))
+        });
+        Passwords { has_secret: secret.is_some(), by_peer: by_peer.collect() }
+    }
+
+    pub fn of(&self, peer: &BgpPeer) -> Option<&Password> {
+        self.by_peer.get(&(peer.address, peer.asn))
+    }
+}
+
+/// A peer's key, `ADDRESS-ASN`. The API server allows no colon in a key, so an IPv6 address has `-` in its place.
+pub fn key_of(peer: &BgpPeer) -> String {
+    format!("{}-{}", peer.address, peer.asn).replace(':', "-")
+}
+
+/// Any spelling of an IPv6 address counts, with any of the separators that a key may have.
+fn peer_of(key: &str) -> Option<(IpAddr, u32)> {
+    let (address, asn) = key.rsplit_once('-')?;
+    let address = address.parse::<IpAddr>().or_else(|_| address.replace(['-', '_', '.'], ":").parse()).ok()?;
+    Some((address.to_canonical(), asn.parse().ok()?))
+}

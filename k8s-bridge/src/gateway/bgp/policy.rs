@@ -1,0 +1,159 @@
+//! Reads and validates a BGPPolicy. The CRD may be Antrea's, of any release, so nothing relies on its schema.
+
+use std::net::IpAddr;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::{Labels, Selector};
+use kube::ResourceExt;
+use kube::api::DynamicObject;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::crds::bgp_policy::{BGP_PORT, KIND, RESTART_SECONDS};
+use crate::gateway::speaker_config::BgpPeer;
+use crate::objects::problem::{FieldProblem, shown};
+use crate::objects::{LabelSelector, ObjectRef};
+use crate::translate;
+
+/// Stands for a 4-byte ASN in 2-byte fields (RFC 6793), so no speaker may have it.
+const AS_TRANS: u32 = 23_456;
+/// The hold time that the agent's speaker offers, in seconds.
+const HOLD_SECONDS: u32 = 3;
+
+/// A BGPPolicy, as far as it can be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// `creationTimestamp`, in seconds.
+    pub created: i64,
+    /// `None` if it is invalid.
+    pub selector: Option<Selector>,
+    pub local_asn: u32,
+    /// They have no passwords.
+    pub peers: Vec<BgpPeer>,
+    pub advertises_egress: bool,
+    /// The invalid values. If there is any, `local_asn` and `peers` must not be used.
+    pub problems: Vec<String>,
+    /// The paths of the fields that ask for something which the speaker does not do.
+    pub unsupported: Vec<String>,
+}
+
+impl Policy {
+    pub fn read(object: &DynamicObject) -> Policy {
+        let reference = ObjectRef { kind: KIND.into(), namespace: None, name: Name::from(object.name_any()) };
+        let mut reader = Reader { reference, problems: Vec::new(), unsupported: Vec::new() };
+        let spec = &object.data["spec"];
+        reader.note_unsupported("spec", spec, |field, value| match field {
+            "nodeSelector" | "localASN" | "advertisements" | "bgpPeers" => true,
+            // The API server fills in this default.
+            "listenPort" => *value == BGP_PORT,
+            _ => false,
+        });
+        reader.note_unsupported("spec.advertisements", &spec["advertisements"], |field, _| field == "egress");
+        Policy {
+            created: object.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second()),
+            selector: reader.selector(&spec["nodeSelector"]),
+            local_asn: reader.asn("spec.localASN", &spec["localASN"]),
+            peers: reader.peers(&spec["bgpPeers"]),
+            advertises_egress: spec["advertisements"]["egress"].is_object(),
+            problems: reader.problems,
+            unsupported: reader.unsupported,
+        }
+    }
+
+    pub fn selects(&self, labels: &Labels) -> bool {
+        self.selector.as_ref().is_some_and(|selector| selector.matches(labels))
+    }
+}
+
+struct Reader {
+    reference: ObjectRef,
+    problems: Vec<String>,
+    unsupported: Vec<String>,
+}
+
+impl Reader {
+    fn refuse(&mut self, field: &str, value: &Value, allowed: &str) {
+        let mut problem = FieldProblem::missing(&self.reference, field, allowed);
+        if !value.is_null() {
+            problem.value = shown(value);
+        }
+        self.problems.push(problem.message());
+    }
+
+    fn note_unsupported(&mut self, at: &str, object: &Value, is_served: impl Fn(&str, &Value) -> bool) {
+        let fields = object.as_object().into_iter().flatten();
+        let others = fields.filter(|(field, value)| !value.is_null() && !is_served(field, value));
+        self.unsupported.extend(others.map(|(field, _)| format!("{at}.{field}")));
+    }
+
+    fn selector(&mut self, value: &Value) -> Option<Selector> {
+        let at = "spec.nodeSelector";
+        let Ok(written) = LabelSelector::deserialize(value) else {
+            self.refuse(at, value, "a label selector whose keys, operators and values are strings");
+            return None;
+        };
+        let read = translate::selector(self.reference.clone(), at, &written);
+        read.map_err(|problems| self.problems.extend(problems.iter().map(FieldProblem::message))).ok()
+    }
+
+    /// A number from 1 to `most`. It is 0 if the value is refused.
+    fn number(&mut self, field: &str, value: &Value, most: u32, default: Option<u32>) -> u32 {
+        let read = if value.is_null() { default } else { value.as_u64().and_then(|it| u32::try_from(it).ok()) };
+        read.filter(|it| (1..=most).contains(it)).unwrap_or_else(|| {
+            self.refuse(field, value, &format!("an integer from 1 to {most}"));
+            0
+        })
+    }
+
+    fn asn(&mut self, field: &str, value: &Value) -> u32 {
+        let asn = self.number(field, value, u32::MAX, None);
+        if asn == AS_TRANS {
+            self.refuse(field, value, "any ASN but this one, which is reserved as AS_TRANS");
+        }
+        asn
+    }
+
+    fn peers(&mut self, list: &Value) -> Vec<BgpPeer> {
+        let mut peers = Vec::<BgpPeer>::new();
+        for (i, value) in list.as_array().into_iter().flatten().enumerate() {
+            let at = format!("spec.bgpPeers[{i}]");
+            let Some(peer) = self.peer(&at, value) else { continue };
+            match peers.iter().find(|other| (other.address, other.port) == (peer.address, peer.port)) {
+                Some(same) if *same == peer => {}
+                Some(_) => self.refuse(&format!("{at}.address"), &value["address"], "each address and port only once"),
+                None => peers.push(peer),
+            }
+        }
+        peers
+    }
+
+    fn peer(&mut self, at: &str, peer: &Value) -> Option<BgpPeer> {
+        self.note_unsupported(at, peer, |field, value| match field {
+            "address" | "port" | "asn" | "multihopTTL" => true,
+            // The API server fills in this default.
+            "gracefulRestartTimeSeconds" => *value == RESTART_SECONDS,
+            "holdTimeSeconds" => *value == HOLD_SECONDS,
+            "keepaliveTimeSeconds" => *value == HOLD_SECONDS / 3,
+            "bfd" => value["enabled"].as_bool() == Some(false),
+            _ => false,
+        });
+        let asn = self.asn(&format!("{at}.asn"), &peer["asn"]);
+        let port = self.number(&format!("{at}.port"), &peer["port"], u16::MAX.into(), Some(BGP_PORT));
+        let ttl = self.number(&format!("{at}.multihopTTL"), &peer["multihopTTL"], u8::MAX.into(), Some(1));
+        let address = peer["address"].as_str().and_then(|text| text.parse::<IpAddr>().ok());
+        let address = address.map(|it| it.to_canonical()).filter(|it| can_be_peer(*it));
+        if address.is_none() {
+            let allowed = "a unicast IPv4 or IPv6 address; a link-local IPv6 one would need an interface";
+            self.refuse(&format!("{at}.address"), &peer["address"], allowed);
+        }
+        Some(BgpPeer { address: address?, port, asn, ttl, password: None })
+    }
+}
+
+fn can_be_peer(address: IpAddr) -> bool {
+    let is_ambiguous = match address {
+        IpAddr::V4(address) => address.is_broadcast(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    !(is_ambiguous || address.is_unspecified() || address.is_multicast())
+}

@@ -1,0 +1,161 @@
+//! What users are told about a BGPPolicy: its status, and which of its conditions deserve a Warning.
+
+use std::sync::Arc;
+
+use kube::ResourceExt;
+use kube::api::DynamicObject;
+use serde_json::{Value, json};
+
+use super::index::PolicyIndex;
+use super::passwords::{PASSWORD_MAX, Passwords, key_of};
+use super::policy::Policy;
+use crate::diagnostics::reasons::{ConditionReason, ConditionType, EventReason};
+
+/// The most items that a message names.
+const NAMED_MAX: usize = 10;
+const LIMITS: &str = "the speaker announces only egress IPs, never listens, offers a hold time of 3 s, and asks for a \
+                      graceful restart as long as the agent's restart lease";
+
+/// One condition.
+#[derive(Clone, Debug)]
+pub struct Verdict {
+    kind: ConditionType,
+    holds: bool,
+    reason: ConditionReason,
+    pub message: String,
+    /// The Warning that repeats it. Antrea's CRD has no status, so there it is all that users see.
+    pub event: Option<EventReason>,
+}
+
+impl Verdict {
+    fn good(kind: ConditionType, reason: ConditionReason, message: String) -> Verdict {
+        Verdict { kind, holds: true, reason, message, event: None }
+    }
+
+    fn bad(kind: ConditionType, reason: ConditionReason, event: EventReason, message: String) -> Verdict {
+        Verdict { kind, holds: false, reason, message, event: Some(event) }
+    }
+}
+
+/// The Secret, for messages.
+pub struct SecretState<'a> {
+    /// `NAMESPACE/NAME`.
+    pub name: &'a str,
+    /// Why it cannot be read now.
+    pub failure: Option<&'a str>,
+}
+
+/// The report on one version of a policy.
+#[derive(Clone, Debug)]
+pub struct PolicyReport {
+    pub object: Arc<DynamicObject>,
+    pub verdicts: Vec<Verdict>,
+    selected: u32,
+    effective: u32,
+}
+
+impl PolicyReport {
+    /// `None` if the index lacks the policy.
+    pub fn new(object: &Arc<DynamicObject>, index: &PolicyIndex, secret: &SecretState<'_>) -> Option<PolicyReport> {
+        let name = object.name_any();
+        let (policy, mut winners) = (index.policy(&name)?, index.winners(&name));
+        let selected = winners.values().sum();
+        let effective = winners.remove(name.as_str()).unwrap_or_default();
+        let mut verdicts = vec![accepted(policy, index.passwords(), secret), supported(policy)];
+        if policy.advertises_egress && !policy.peers.is_empty() {
+            verdicts.extend(authenticated(policy, index.passwords(), secret));
+        }
+        if !winners.is_empty() {
+            let older = named(winners.keys(), ", ");
+            let message = format!("an older BGPPolicy takes precedence on selected Nodes: {older}");
+            let (kind, reason) = (ConditionType::AppliedToAll, ConditionReason::OLDER_POLICY);
+            verdicts.push(Verdict::bad(kind, reason, EventReason::NotFullyApplied, message));
+        }
+        Some(PolicyReport { object: object.clone(), verdicts, selected, effective })
+    }
+
+    /// `status`. A condition whose status stays the same keeps its time, so a new leader writes nothing.
+    pub fn status(&self, now: &str) -> Value {
+        let written = self.object.data["status"]["conditions"].as_array();
+        let condition = |it: &Verdict| {
+            let (kind, status) = (it.kind.to_string(), if it.holds { "True" } else { "False" });
+            let same = written.into_iter().flatten().find(|old| old["type"] == kind && old["status"] == status);
+            json!({
+                "type": kind,
+                "status": status,
+                "observedGeneration": self.object.metadata.generation.unwrap_or_default(),
+                "lastTransitionTime": same.and_then(|old| old["lastTransitionTime"].as_str()).unwrap_or(now),
+                "reason": it.reason,
+                "message": it.message,
+            })
+        };
+        let conditions: Vec<Value> = self.verdicts.iter().map(condition).collect();
+        json!({"selectedNodes": self.selected, "effectiveNodes": self.effective, "conditions": conditions})
+    }
+}
+
+fn accepted(policy: &Policy, passwords: Option<&Passwords>, secret: &SecretState<'_>) -> Verdict {
+    let kind = ConditionType::Accepted;
+    if !policy.problems.is_empty() {
+        let message = format!("{}; running agents keep their configuration", named(&policy.problems, "; "));
+        Verdict::bad(kind, ConditionReason::MALFORMED, EventReason::Refused, message)
+    } else if !policy.advertises_egress || policy.peers.is_empty() {
+        let field = if policy.advertises_egress { "spec.bgpPeers" } else { "spec.advertisements.egress" };
+        let message = format!("{field} is not set, so Holdfast advertises nothing from the selected Nodes");
+        Verdict::bad(kind, ConditionReason::NOTHING_ADVERTISED, EventReason::NotFullyApplied, message)
+    } else if passwords.is_none() {
+        let message = format!("Secret {} cannot be read, so running agents keep their configuration", secret.name);
+        // `Authenticated` has the cause, and the Warning.
+        Verdict { kind, holds: false, reason: ConditionReason::SECRET_UNREADABLE, message, event: None }
+    } else {
+        Verdict::good(kind, ConditionReason::IN_FORCE, "the spec is in effect".to_owned())
+    }
+}
+
+fn supported(policy: &Policy) -> Verdict {
+    let kind = ConditionType::Supported;
+    if policy.unsupported.is_empty() {
+        let message = format!("the defaults of listenPort and gracefulRestartTimeSeconds have no effect: {LIMITS}");
+        return Verdict::good(kind, ConditionReason::SUPPORTED, message);
+    }
+    let message = format!("ignored: {}; {LIMITS}", named(&policy.unsupported, ", "));
+    Verdict::bad(kind, ConditionReason::UNSUPPORTED_FIELDS, EventReason::NotFullyApplied, message)
+}
+
+fn authenticated(policy: &Policy, passwords: Option<&Passwords>, secret: &SecretState<'_>) -> Option<Verdict> {
+    let (kind, name) = (ConditionType::Authenticated, secret.name);
+    let bad = |reason, message| Verdict::bad(kind, reason, EventReason::PasswordUnavailable, message);
+    if let Some(why) = secret.failure {
+        let message = format!("cannot read Secret {name}, so sessions keep their passwords: {why}");
+        return Some(bad(ConditionReason::SECRET_UNREADABLE, message));
+    }
+    let passwords = passwords?;
+    let (mut missing, mut too_long) = (Vec::new(), Vec::new());
+    for peer in &policy.peers {
+        match passwords.of(peer) {
+            None => missing.push(key_of(peer)),
+            Some(password) if password.expose().len() > PASSWORD_MAX => too_long.push(key_of(peer)),
+            Some(_) => {}
+        }
+    }
+    Some(if !too_long.is_empty() {
+        let keys = named(&too_long, ", ");
+        let message = format!("a password has at most {PASSWORD_MAX} bytes; in Secret {name} these are longer: {keys}");
+        bad(ConditionReason::MALFORMED, message)
+    } else if !passwords.has_secret {
+        let message = format!("Secret {name} does not exist, so the sessions have no password");
+        Verdict { event: None, ..bad(ConditionReason::NO_PASSWORD, message) }
+    } else if missing.is_empty() {
+        Verdict::good(kind, ConditionReason::PASSWORDS_SET, format!("Secret {name} has a password for every peer"))
+    } else {
+        let keys = named(&missing, ", ");
+        bad(ConditionReason::NO_PASSWORD, format!("Secret {name} has no password for these peers' keys: {keys}"))
+    })
+}
+
+fn named<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
+    let mut items = items.into_iter();
+    let mut texts: Vec<String> = items.by_ref().take(NAMED_MAX).map(|it| it.to_string()).collect();
+    texts.extend(Some(items.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
+    texts.join(separator)
+}

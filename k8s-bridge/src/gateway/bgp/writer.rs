@@ -1,0 +1,97 @@
+//! Writes the status and the Events of BGPPolicies. It runs beside the controller, so no agent waits for a write.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
+use kube::api::{DynamicObject, PostParams};
+use kube::{Api, ResourceExt};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+
+use super::report::PolicyReport;
+use crate::crds::bgp_policy::{API_VERSION, KIND};
+use crate::events;
+use crate::objects::FIELD_MANAGER;
+use crate::requests::{answered, pause};
+use crate::status::time_of;
+
+/// The least time between two passes. The counts change with every Node that joins.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Writes the latest reports, until their sender is dropped.
+pub async fn write(api: Api<DynamicObject>, mut reports: watch::Receiver<Vec<PolicyReport>>) {
+    let (mut emitted, mut failures) = (BTreeSet::new(), 0_u32);
+    loop {
+        let latest = reports.borrow_and_update().clone();
+        let before = std::mem::take(&mut emitted);
+        let mut is_done = true;
+        for report in &latest {
+            is_done &= emit(&api, report, &before, &mut emitted).await;
+            is_done &= put_status(&api, report, failures == 0).await;
+        }
+        sleep(PERIOD).await;
+        failures = if is_done { 0 } else { failures.saturating_add(1) };
+        if !is_done {
+            drop(timeout(pause(failures), reports.changed()).await);
+        } else if reports.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Warnings, each by its policy's UID and its message.
+type Emitted = BTreeSet<(Option<String>, String)>;
+
+/// Emits the Warnings that the pass before did not have. Returns whether the API server has all.
+async fn emit(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted, now: &mut Emitted) -> bool {
+    let mut is_done = true;
+    for verdict in &report.verdicts {
+        let Some(reason) = verdict.event else { continue };
+        let key = (report.object.uid(), verdict.message.clone());
+        if !before.contains(&key) {
+            let regarding = ObjectReference {
+                api_version: Some(API_VERSION.to_owned()),
+                kind: Some(KIND.to_owned()),
+                name: Some(report.object.name_any()),
+                uid: report.object.uid(),
+                ..ObjectReference::default()
+            };
+            let created = events::create(api.clone().into_client(), regarding, reason, &verdict.message).await;
+            if let Err(why) = created {
+                debug!(why, "failed to create an Event; retrying");
+                is_done = false;
+                continue;
+            }
+            warn!(policy = report.object.name_any(), %reason, "{}", verdict.message);
+        }
+        now.insert(key);
+    }
+    is_done
+}
+
+/// Returns whether the API server has the status.
+async fn put_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_failure: bool) -> bool {
+    let status = report.status(&time_of(Timestamp::now().as_second()));
+    if report.object.data["status"] == status {
+        return true;
+    }
+    let (name, mut object) = (report.object.name_any(), DynamicObject::clone(&report.object));
+    object.data["status"] = status;
+    let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+    let written = answered(async {
+        match api.replace_status(&name, &params, &object).await {
+            // Antrea's CRD has no status, but may be replaced. After a conflict, the watch brings the newer version.
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    });
+    written.await.unwrap_or_else(|why| {
+        if logs_failure {
+            warn!(policy = name, why, "failed to write the status of a BGPPolicy; retrying");
+        }
+        false
+    })
+}
