@@ -1,7 +1,7 @@
 //! Computes the pools from which each Node is excluded: those that it cannot serve, or all while it is cordoned.
 //!
 //! An exclusion never leaves a pool without Nodes. An Egress IP is no worse off on a faulty Node than on none, and its
-//! status reports the fault.
+//! status reports the fault. The exception is an agent that lacks a feature which the pool needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
@@ -10,6 +10,7 @@ use std::time::Instant;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::PutExclusions;
 
+use crate::features::Needs;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Place, Placements, Pool};
@@ -19,6 +20,7 @@ pub fn changes(
     decided: &Placements,
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
+    needs: &Needs,
     now: Instant,
 ) -> Vec<(Name, BTreeSet<Name>)> {
     let mut wanted: BTreeMap<_, _> = decided.exclusions.keys().map(|node| (node.clone(), BTreeSet::new())).collect();
@@ -29,7 +31,8 @@ pub fn changes(
         }
     }
     for pool in &decided.pools {
-        for node in excluded(pool, decided, agents, health, &mut loads, now) {
+        let barred = needs.barred(pool, decided, agents, |node| health.of(node).is_some());
+        for node in excluded(pool, decided, agents, health, &barred, &mut loads, now).into_iter().chain(barred) {
             let pools = wanted.entry(node.clone()).or_default();
             pools.extend((pools.len() < PutExclusions::POOLS_MAX).then(|| pool.name.clone()));
         }
@@ -43,12 +46,13 @@ fn excluded<'a>(
     decided: &'a Placements,
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
+    barred: &BTreeSet<&Name>,
     loads: &mut BTreeMap<&'a Name, usize>,
     now: Instant,
 ) -> Vec<&'a Name> {
     let (mut unfit, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
     for (node, host) in decided.nodes.iter().filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels)) {
-        let Some(agent) = agents.get(node).filter(|agent| agent.carries()) else { continue };
+        let Some(agent) = agents.get(node).filter(|agent| agent.carries() && !barred.contains(node)) else { continue };
         let was_excluded = || decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
         // An agent that restarts has not checked its Node yet.
         let is_unfit = match health.of(node) {

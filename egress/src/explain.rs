@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use holdfast_api::gateway::SourcePorts;
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{Cluster, PodSelection, Realised};
-use holdfast_statemachine::PoolKind;
+use holdfast_bridge::gateway::{Balance, Cluster, PodSelection, Realised};
+use holdfast_statemachine::{Name, PoolKind};
 use ipnet::IpNet;
 
 use crate::health::Health;
-use crate::placements::Placements;
-use crate::routes::Routes;
+use crate::placements::{Host, Placements};
+use crate::routes::{Routes, too_old};
 use crate::status::AddressStates;
 
 /// What the leader knows.
@@ -27,17 +27,41 @@ pub struct Explainer<'a> {
 impl Explainer<'_> {
     pub fn pod(&self, pod: &PodSelection, destination: Option<IpAddr>) -> v1::PodEgress {
         let addresses = pod.addresses.iter().filter(|it| destination.is_none_or(|to| to.is_ipv4() == it.is_ipv4()));
-        v1::PodEgress {
-            node: pod.node.to_string(),
-            egress: pod.egress.as_deref().unwrap_or_default().to_owned(),
-            selection: pod.why.clone(),
-            paths: addresses.map(|address| self.path(pod, *address, destination)).collect(),
-        }
+        let paths: Vec<v1::EgressPath> = addresses.flat_map(|address| self.paths(pod, *address, destination)).collect();
+        let egress = match paths.first().filter(|_| destination.is_some()) {
+            Some(path) => path.egress.clone(),
+            None => pod.egress.as_deref().unwrap_or_default().to_owned(),
+        };
+        v1::PodEgress { node: pod.node.to_string(), egress, selection: pod.why.clone(), paths }
     }
 
-    fn path(&self, pod: &PodSelection, address: IpAddr, destination: Option<IpAddr>) -> v1::EgressPath {
-        let route = self.routes.route(address).unwrap_or_default();
+    /// The path to a destination, or else the default path and then those for particular destinations.
+    fn paths(&self, pod: &PodSelection, address: IpAddr, destination: Option<IpAddr>) -> Vec<v1::EgressPath> {
+        // The bridge may know a Pod a moment before the routes do.
+        let egress = pod.egress.as_deref().unwrap_or_default().to_owned();
+        let v1::PodRoute { selected, egress, source, egress_node, realised, port_block, by_destination, .. } =
+            self.routes.route(address).unwrap_or_else(|| v1::PodRoute { egress, ..v1::PodRoute::default() });
+        let default =
+            v1::DestinationRoute { destinations: Vec::new(), egress, source, egress_node, realised, port_block };
+        let routes = match destination {
+            Some(to) => vec![longest_match(by_destination, to).unwrap_or(default)],
+            None => std::iter::once(default).chain(by_destination).collect(),
+        };
+        // An old agent leaves no traffic of a selected Pod alone.
+        let is_dropped = selected && self.routes.has_old_agent(&pod.node);
+        routes.into_iter().map(|route| self.path(pod, address, route, is_dropped, destination)).collect()
+    }
+
+    fn path(
+        &self,
+        pod: &PodSelection,
+        address: IpAddr,
+        route: v1::DestinationRoute,
+        is_dropped: bool,
+        destination: Option<IpAddr>,
+    ) -> v1::EgressPath {
         let (node, egress_node) = (&pod.node, route.egress_node.as_str());
+        let egress = (!route.egress.is_empty()).then(|| Name::from(route.egress.as_str()));
         let exempt = destination.and_then(|to| self.exemption(node, address, to));
         let rule = match self.routes.is_applied(node, address) {
             Some(true) => "yes",
@@ -51,19 +75,28 @@ impl Explainer<'_> {
             _ => "unknown",
         };
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
-        let verdict = match (&pod.egress, route.source.parse()) {
-            (None, _) => "No Egress selects the Pod, so the CNI decides the source IP.".to_owned(),
+        let verdict = match (&egress, route.source.parse()) {
+            (None, _) if pod.egress.is_none() => {
+                "No Egress selects the Pod, so the CNI decides the source IP.".to_owned()
+            }
             _ if exempt.is_some() => "The destination is exempt, so the CNI decides the source IP.".to_owned(),
+            (None, _) if is_dropped => format!("Traffic is dropped: {}.", too_old(node)),
+            (None, _) => "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned(),
             _ if !self.routes.is_connected(node) => {
                 format!(
                     "The agent on Node {node} is not connected. The Egress applies only if its rules are still there."
                 )
             }
-            (Some(egress), Err(_)) => format!(
-                "Traffic is dropped: Egress {egress} has no {family} address on a Node. See `holdfast egress list`."
-            ),
+            (Some(egress), Err(_)) => match self.routes.too_old(egress, Some(address)) {
+                Some(why) => format!("Traffic is dropped: {why}."),
+                None => format!(
+                    "Traffic is dropped: Egress {egress} has no {family} address on a Node. See `holdfast egress list`."
+                ),
+            },
             (Some(egress), Ok(source)) => match self.states.realised(egress, source) {
-                Some(Realised::On(_)) => format!("SNAT to {source} on Node {egress_node}."),
+                Some(Realised::On(_)) => {
+                    format!("SNAT to {source} on Node {egress_node}.{}", self.balance(egress, node, egress_node))
+                }
                 Some(Realised::Impaired(_, why)) => format!("SNAT to {source}, but traffic may be lost: {why}."),
                 Some(Realised::Pending(why) | Realised::Blocked(why)) => format!("Traffic is dropped for now: {why}."),
                 Some(Realised::Unplaced) | None => format!("Traffic is dropped: {source} is not assigned to a Node."),
@@ -76,6 +109,8 @@ impl Explainer<'_> {
             verdict,
             rule: rule.to_owned(),
             tunnel: tunnel.to_owned(),
+            egress: route.egress,
+            destinations: route.destinations,
             ..v1::EgressPath::default()
         };
         match exempt {
@@ -89,6 +124,22 @@ impl Explainer<'_> {
             }
         }
         path
+    }
+
+    /// A sentence on how the address was chosen, after a space. It is empty for the default.
+    fn balance(&self, egress: &Name, node: &str, egress_node: &str) -> String {
+        let zone = |node: &str| self.decided.nodes.get(node).and_then(Host::zone);
+        match (self.decided.steering.get(egress).map(|it| it.balance).unwrap_or_default(), zone(node)) {
+            (Balance::First, _) => String::new(),
+            (Balance::Spread, _) => {
+                " The balance is spread, so the Pod keeps this IP while it is available.".to_owned()
+            }
+            (Balance::Zone, None) => " The balance is zone, but the Pod's Node has no zone label.".to_owned(),
+            (Balance::Zone, Some(own)) if zone(egress_node) == Some(own) => {
+                format!(" The balance is zone, and this IP is in the Pod's zone {own}.")
+            }
+            (Balance::Zone, Some(own)) => format!(" The balance is zone, but no IP is hosted in the Pod's zone {own}."),
+        }
     }
 
     /// Why no Egress applies to a destination. The agent's `Plan::internal` has the same networks.
@@ -131,4 +182,15 @@ impl Explainer<'_> {
         ];
         reasons.into_iter().flatten().next().map(|why| format!("{to} is {why}"))
     }
+}
+
+/// The route with the longest prefix of an address, with that prefix as its only destination.
+fn longest_match(routes: Vec<v1::DestinationRoute>, to: IpAddr) -> Option<v1::DestinationRoute> {
+    let matching = routes.into_iter().filter_map(|route| {
+        let cidrs = route.destinations.iter().filter_map(|it| it.parse::<IpNet>().ok());
+        let longest = cidrs.filter(|it| it.contains(&to)).max_by_key(IpNet::prefix_len)?;
+        Some((longest, route))
+    });
+    let (cidr, route) = matching.max_by_key(|(cidr, _)| cidr.prefix_len())?;
+    Some(v1::DestinationRoute { destinations: vec![cidr.to_string()], ..route })
 }

@@ -15,29 +15,50 @@ const SETTLING: Duration = Duration::from_secs(4);
 struct Report {
     health: v1::NodeHealth,
     heard: Instant,
+    /// When the next report is overdue.
+    expires: Instant,
     steady_since: Instant,
+    /// Since when the reports have listed each of `health.unreached`.
+    listed: HashMap<String, Instant>,
 }
 
 /// An agent of an earlier release reports nothing, and answers no probes.
 #[derive(Default)]
-pub struct Health(HashMap<Name, Report>);
+pub struct Health {
+    reports: HashMap<Name, Report>,
+    /// For each pool, the Nodes in whose subnets it is.
+    on_lan: HashMap<String, BTreeSet<Name>>,
+}
 
 impl Health {
-    /// Returns whether it says anything new.
-    pub fn hear(&mut self, node: &Name, health: v1::NodeHealth, now: Instant) -> bool {
-        let before = self.0.remove(node);
-        let steady_since = before.as_ref().filter(|it| now < it.heard + SILENCE).map_or(now, |it| it.steady_since);
+    /// Returns whether it says anything new. `idle`: for how long the agent may be idle now.
+    pub fn hear(&mut self, node: &Name, health: v1::NodeHealth, idle: Duration, now: Instant) -> bool {
+        let before = self.reports.remove(node);
+        let steady_since = before.as_ref().filter(|it| now < it.expires).map_or(now, |it| it.steady_since);
+        let lan_pools = before.as_ref().map_or(&[][..], |it| &it.health.lan_pools);
+        if lan_pools != health.lan_pools {
+            self.on_lan.values_mut().for_each(|nodes| _ = nodes.remove(node));
+            for pool in &health.lan_pools {
+                self.on_lan.entry(pool.clone()).or_default().insert(node.clone());
+            }
+        }
+        let since = |peer: &String| before.as_ref().and_then(|it| it.listed.get(peer)).copied().unwrap_or(now);
+        let listed = health.unreached.iter().map(|peer| (peer.clone(), since(peer))).collect();
         let is_news = before.is_none_or(|it| it.health != health);
-        self.0.insert(node.clone(), Report { health, heard: now, steady_since });
+        self.reports
+            .insert(node.clone(), Report { health, heard: now, expires: now + idle + SILENCE, steady_since, listed });
         is_news
     }
 
     pub fn retain(&mut self, is_kept: impl Fn(&Name) -> bool) {
-        self.0.retain(|node, _| is_kept(node));
+        for (node, _) in self.reports.extract_if(|node, _| !is_kept(node)) {
+            self.on_lan.values_mut().for_each(|nodes| _ = nodes.remove(&node));
+        }
+        self.on_lan.retain(|_, nodes| !nodes.is_empty());
     }
 
     pub fn of(&self, node: &str) -> Option<&v1::NodeHealth> {
-        self.0.get(node).map(|it| &it.health)
+        self.reports.get(node).map(|it| &it.health)
     }
 
     /// Whether any report has something whose effect depends on the time, or on the Pods.
@@ -49,15 +70,33 @@ impl Health {
     pub fn faulty(&self) -> impl Iterator<Item = &Name> {
         let is_well =
             |it: &v1::NodeHealth| it.unreached.is_empty() && it.ipv4_fault.is_empty() && it.ipv6_fault.is_empty();
-        self.0.iter().filter(move |(_, it)| !is_well(&it.health)).map(|(node, _)| node)
+        self.reports.iter().filter(move |(_, it)| !is_well(&it.health)).map(|(node, _)| node)
     }
 
     /// The Nodes that a Node does not reach through the tunnel, although their agents run.
     pub fn unreached(&self, node: &str, now: Instant) -> Vec<&str> {
         let steady =
-            |node: &str| self.0.get(node).filter(|it| (it.steady_since + SETTLING..it.heard + SILENCE).contains(&now));
-        let peers = steady(node).into_iter().flat_map(|it| &it.health.unreached).map(String::as_str);
-        peers.filter(|peer| steady(peer).is_some()).collect()
+            |node: &str| self.reports.get(node).filter(|it| (it.steady_since + SETTLING..it.expires).contains(&now));
+        let Some(own) = steady(node) else { return Vec::new() };
+        // The last report of an idle agent may be older than its own failure, or than the return of its peer.
+        let ran_meanwhile = |peer: &&str| {
+            let both = steady(peer).zip(own.listed.get(*peer));
+            both.is_some_and(|(it, listed)| it.heard + SILENCE > *listed && own.heard >= it.steady_since + SETTLING)
+        };
+        own.health.unreached.iter().map(String::as_str).filter(ran_meanwhile).collect()
+    }
+
+    /// The Nodes for which [`Health::why_cut_off`] has a reason, by the Egress Node that they do not reach. Those under
+    /// `None` have a fault of their own.
+    pub fn cut_off(&self, now: Instant) -> HashMap<Option<&str>, BTreeSet<&Name>> {
+        let mut all = HashMap::<_, BTreeSet<_>>::new();
+        for node in self.faulty() {
+            let has_fault = self.of(node).is_some_and(|it| !it.ipv4_fault.is_empty() || !it.ipv6_fault.is_empty());
+            for peer in self.unreached(node, now).into_iter().map(Some).chain(has_fault.then_some(None)) {
+                all.entry(peer).or_default().insert(node);
+            }
+        }
+        all
     }
 
     fn is_isolated(&self, node: &str, now: Instant) -> bool {
@@ -71,8 +110,15 @@ impl Health {
 
     /// Why a Node cannot serve a pool.
     pub fn why_unfit(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
-        let unserved = self.of(node)?.unserved_pools.get(pool).cloned();
+        let unserved = self.of(node)?.unserved_pools.get(pool).cloned().or_else(|| self.why_not_routed(node, pool));
         unserved.or_else(|| self.is_isolated(node, now).then(|| tunnel_fault(&self.unreached(node, now))))
+    }
+
+    /// A Node knows only its own subnets. The hosts on another rack's LAN would not find an IP that it advertises.
+    fn why_not_routed(&self, node: &str, pool: &str) -> Option<String> {
+        self.of(node)?.routed_pools.iter().find(|it| *it == pool)?;
+        let other = self.on_lan.get(pool)?.first()?;
+        Some(format!("its IPs are in a subnet of Node {other}, so they are not advertised as routes"))
     }
 
     /// Why the traffic of a Node's Pods does not get to an Egress IP.
@@ -88,8 +134,9 @@ impl Health {
     /// All that an operator should correct on a Node.
     pub fn warnings(&self, node: &str, now: Instant) -> Vec<String> {
         let Some(health) = self.of(node) else { return Vec::new() };
-        let pools =
-            health.unserved_pools.iter().map(|(pool, why)| format!("cannot host Egress IPs of pool {pool}: {why}"));
+        let routed = health.routed_pools.iter().filter_map(|pool| Some((pool, self.why_not_routed(node, pool)?)));
+        let pools = health.unserved_pools.iter().map(|(pool, why)| (pool, why.clone())).chain(routed);
+        let pools = pools.map(|(pool, why)| format!("cannot host Egress IPs of pool {pool}: {why}"));
         let tunnel = Some(self.unreached(node, now)).filter(|it| !it.is_empty()).map(|it| tunnel_fault(&it));
         let others = [&health.ipv4_fault, &health.ipv6_fault].into_iter().chain(&health.warnings);
         let all: BTreeSet<_> = pools.chain(tunnel).chain(others.filter(|it| !it.is_empty()).cloned()).collect();
@@ -100,4 +147,43 @@ impl Health {
 fn tunnel_fault(peers: &[&str]) -> String {
     let named = peers.iter().take(3).copied().collect::<Vec<_>>().join(", ");
     format!("the tunnel does not reach {named}: open the UDP port of --tunnel-port between the Nodes")
+}
+
+#[test]
+fn a_pool_in_the_subnet_of_one_node_is_routed_on_no_other() {
+    let (mut health, now, pools) = (Health::default(), Instant::now(), vec!["p".to_owned()]);
+    let mut hear = |node: &str, report| health.hear(&node.into(), report, Duration::ZERO, now);
+    hear("far", v1::NodeHealth { routed_pools: pools.clone(), ..Default::default() });
+    hear("near", v1::NodeHealth { lan_pools: pools, ..Default::default() });
+    assert!(health.why_unfit("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
+    assert_eq!((health.warnings("far", now).len(), health.why_unfit("near", "p", now)), (1, None));
+    health.retain(|node| &**node != "near");
+    assert_eq!(health.why_unfit("far", "p", now), None);
+}
+
+#[test]
+fn the_old_report_of_an_idle_agent_proves_no_tunnel_fault() {
+    let start = Instant::now();
+    let at = |second: u64| start + Duration::from_secs(second);
+    let hear = |health: &mut Health, node: &str, unreached: &[&str], second: u64| {
+        let unreached = unreached.iter().map(ToString::to_string).collect();
+        let idle = if node == "idle" { crate::lease::IDLE } else { Duration::ZERO };
+        health.hear(&node.into(), v1::NodeHealth { unreached, ..v1::NodeHealth::default() }, idle, at(second));
+    };
+    let health = &mut Health::default();
+    hear(health, "idle", &[], 0);
+    for second in 0..=8 {
+        hear(health, "host", &["idle"][..usize::from(second >= 4)], second);
+    }
+    assert!(health.isolated(at(8)).is_empty(), "the idle Node may have failed");
+    hear(health, "idle", &[], 8);
+    assert_eq!(health.unreached("host", at(8)), ["idle"]);
+
+    hear(health, "idle", &["host"], 16);
+    for second in 17..=24 {
+        hear(health, "host", &[], second);
+    }
+    assert!(health.unreached("idle", at(24)).is_empty(), "the other agent was down then");
+    hear(health, "idle", &["host"], 24);
+    assert_eq!(health.unreached("idle", at(24)), ["host"]);
 }

@@ -10,6 +10,9 @@ use holdfast_statemachine::{Millis, Name};
 
 use super::options::GatewayOptions;
 
+/// The longest time between two heartbeats of an idle agent.
+pub const IDLE: Duration = Duration::from_secs(10);
+
 pub fn millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
 }
@@ -24,6 +27,16 @@ pub fn with_margin(lease: Duration) -> Duration {
 pub struct Identity {
     pub machine: Name,
     pub boot: Name,
+}
+
+/// An agent that is not awake holds no IP and no lease that is longer than the usual one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Activity {
+    Awake,
+    /// It is lost only after two idle periods.
+    Idle,
+    /// It was idle, and has one lease to report.
+    Called,
 }
 
 #[derive(Clone, Debug)]
@@ -45,11 +58,13 @@ pub struct Agent {
     pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
     pub own_addresses: BTreeSet<IpAddr>,
     pub trouble: String,
+    activity: Activity,
     stream: Option<Stream>,
 }
 
 /// The newest stream of the agent. What comes by an older one does not count.
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Stream {
     identity: Identity,
     /// Whether its reports lack what witnesses say.
@@ -62,6 +77,8 @@ struct Stream {
     /// The lease of the last report, until it is granted.
     unanswered: Option<u32>,
     is_stopping: bool,
+    /// Whether the next order is to ask for a report.
+    has_call: bool,
 }
 
 impl Agent {
@@ -87,6 +104,7 @@ impl Agent {
             owed: BTreeMap::new(),
             carried: BTreeMap::new(),
             trouble: String::new(),
+            activity: Activity::Awake,
             stream: None,
         }
     }
@@ -98,6 +116,49 @@ impl Agent {
     /// Whether it may hold a lease.
     pub fn is_leased(&self) -> bool {
         self.state().is_some_and(|state| *state != SessionState::Vanished)
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.state() == Some(&SessionState::Active)
+    }
+
+    pub fn holds_nothing(&self) -> bool {
+        self.may_hold.as_ref().is_some_and(BTreeSet::is_empty)
+    }
+
+    /// Whether it is expected to send fast heartbeats. Only then may it get an address.
+    pub fn is_awake(&self) -> bool {
+        self.activity == Activity::Awake
+    }
+
+    /// Whether it has missed the start of this term: see [`Agent::presume_idle`].
+    pub fn is_presumed_idle(&self) -> bool {
+        !self.is_awake() && self.heard.is_none()
+    }
+
+    /// From when its silence counts: the last heartbeat or the call.
+    pub fn silent_since(&self, lease: Duration) -> Instant {
+        self.lost_at.checked_sub(with_margin(lease)).unwrap_or(self.lost_at)
+    }
+
+    /// When it has missed two heartbeats.
+    pub fn suspect_at(&self, lease: Duration) -> Instant {
+        self.silent_since(lease) + lease / 3
+    }
+
+    /// Asks an idle agent for a report, and gives it one lease for that. Returns whether it was idle.
+    pub fn call(&mut self, lease: Duration, now: Instant) -> bool {
+        let is_idle = self.activity == Activity::Idle;
+        if is_idle {
+            (self.activity, self.lost_at) = (Activity::Called, self.lost_at.min(now + with_margin(lease)));
+            self.stream.iter_mut().for_each(|stream| stream.has_call = true);
+        }
+        is_idle
+    }
+
+    /// Every lease from before this term has ended. The Node holds nothing, but keeps its session for a while.
+    pub fn presume_idle(&mut self, now: Instant) {
+        (self.may_hold, self.activity, self.lost_at) = (Some(BTreeSet::new()), Activity::Idle, now + IDLE * 2);
     }
 
     /// Whether it may keep hosting its egress IPs.
@@ -155,9 +216,15 @@ impl Agent {
         let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
         self.trouble = report.trouble;
-        // A Node that does not give an address up gets no more leases, and so loses it all the same.
-        if report.lease == 0 || self.owed.values().any(|since| now > *since + lease) {
+        // A Node that does not give an address up gets no more leases, and so loses it all the same. Exporting
+        // many connections may take longer than a short lease.
+        let patience = lease.max(Duration::from_secs(3));
+        if report.lease == 0 || self.owed.values().any(|since| now > *since + patience) {
             return false;
+        }
+        let activity = std::mem::replace(&mut self.activity, Activity::Awake);
+        if activity != Activity::Awake {
+            (self.lost_at, stream.has_call) = (now + with_margin(lease), false);
         }
         let carried: BTreeMap<IpAddr, _> =
             report.carried.into_iter().filter_map(|it| Some((it.address.parse().ok()?, it))).collect();
@@ -195,6 +262,7 @@ impl Agent {
             |(address, it): (&IpAddr, &v1::CarriedAddress)| (*address, it.epoch, it.realised, it.obstacle.clone());
         let is_news = has_given_up
             || self.heard.is_none()
+            || activity == Activity::Called
             || self.wanted.as_ref() != Some(&wanted)
             || self.own_addresses != own_addresses
             || self.carried.iter().map(essence).ne(carried.iter().map(essence));
@@ -227,7 +295,7 @@ impl Agent {
             |it: &Session| it.boot == wanted.boot && it.lease >= wanted.lease && it.state != SessionState::Vanished;
         let is_covered = [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers));
         let lease = stream.unanswered.take_if(|_| is_covered);
-        if lease.is_none() && (stream.assigned == 0 || !(has_more || stream.has_new_assignments)) {
+        if lease.is_none() && (stream.assigned == 0 || !(has_more || stream.has_new_assignments || stream.has_call)) {
             return None;
         }
         let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
@@ -241,10 +309,21 @@ impl Agent {
             number: stream.number,
             lease: lease.unwrap_or(0),
             farewell: stream.is_stopping && is_done && self.recorded == self.wanted,
+            report_now: std::mem::take(&mut stream.has_call),
             assignments,
             hand_overs: std::mem::take(&mut stream.hand_overs),
             ..v1::NodeOrder::default()
         })
+    }
+
+    /// Makes the agent idle by this order, if it grants the usual lease to a Node that holds nothing.
+    pub fn let_idle(&mut self, order: &mut v1::NodeOrder, lease: Duration, now: Instant) {
+        let goes_on = self.stream.as_ref().is_some_and(|it| !it.is_stopping && !it.is_of_earlier_release);
+        let has_usual_lease = self.wanted.as_ref().is_some_and(|it| it.lease == millis(lease));
+        if order.lease != 0 && goes_on && has_usual_lease && self.holds_nothing() {
+            order.idle_ms = IDLE.as_millis().try_into().unwrap_or(u32::MAX);
+            (self.activity, self.lost_at) = (Activity::Idle, now + IDLE * 2 + with_margin(lease));
+        }
     }
 
     /// An order without lease and assignments. An agent of an earlier release must not get one before its first lease.

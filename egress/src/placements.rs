@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::Cluster;
+use holdfast_bridge::gateway::{Cluster, Steering};
 use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, NodeRow};
+use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
@@ -20,6 +21,8 @@ pub struct Placements {
     /// The CIDRs of the pools of both kinds, and of what deleted pools have left.
     pub ranges: Vec<(PoolId, IpNet)>,
     pub exclusions: BTreeMap<Name, BTreeSet<Name>>,
+    /// The destinations and the balance of each Egress that has any.
+    pub steering: BTreeMap<Name, Steering>,
     pub is_adopted: bool,
     /// Whether the cluster version has witnesses and exclusions.
     pub has_version_2: bool,
@@ -37,6 +40,12 @@ pub struct Host {
     pub is_cordoned: bool,
     /// Whether an operator has said that nothing runs there.
     pub is_stopped: bool,
+}
+
+impl Host {
+    pub fn zone(&self) -> Option<&Name> {
+        zone(&self.labels)
+    }
 }
 
 pub struct Pool {
@@ -103,7 +112,9 @@ impl Placements {
                 gateway: gateway(row.wanted.subnet.as_ref()),
             },
         });
+        let steering = tables.egresses().keys().map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
         Placements {
+            steering: steering.filter(|(_, it)| !it.is_default()).collect(),
             addresses: items.filter_map(|(row, item)| address(ledger, cluster, row, item)).collect(),
             nodes: tables.nodes().iter().map(|(name, row)| (name.clone(), host(name, row))).collect(),
             pools: pools.collect(),
@@ -112,6 +123,13 @@ impl Placements {
             has_version_2: tables.clock().rules >= 2,
             is_adopted: tables.adoption().is_some_and(|row| row.complete),
         }
+    }
+
+    /// The pools with an address of an Egress that has destinations or a balance. An agent of the earlier release knows
+    /// no destinations, and cannot report to a new leader which Pod has which address.
+    pub fn steered_pools(&self) -> BTreeSet<&Name> {
+        let steered = self.addresses.iter().filter(|it| self.steering.contains_key(&it.egress));
+        steered.filter_map(|it| it.pool.as_ref()).collect()
     }
 
     /// The cluster topology that every agent receives.
@@ -129,7 +147,7 @@ impl Placements {
         }
     }
 
-    /// Whether a change may change this. The frequent ones, which are about Pods, do not.
+    /// Whether a change may change this. The frequent ones, which are about Pods and agents, do not.
     pub fn depends_on(event: &Event) -> bool {
         match event {
             Event::Granted { pool, .. } | Event::Released { pool, .. } | Event::Transferred { pool, .. } => {
@@ -142,6 +160,10 @@ impl Placements {
             | Event::Unbound { .. }
             | Event::Retained { .. }
             | Event::Cooled { .. }
+            | Event::AgentAccepted { .. }
+            | Event::SessionBegun { .. }
+            | Event::SessionChanged { .. }
+            | Event::SessionEnded { .. }
             | Event::Attached { .. }
             | Event::Detached { .. } => false,
             _ => true,

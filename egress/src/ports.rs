@@ -1,4 +1,4 @@
-//! A buddy allocator that gives each Pod of an Egress an exclusive block of SNAT source ports.
+//! A buddy allocator that gives each Pod of an egress IP an exclusive block of SNAT source ports.
 //!
 //! Block 2^d + i is part i of 2^d equal parts, so the halves of block b are 2b and 2b + 1.
 
@@ -10,7 +10,7 @@ use holdfast_api::gateway::PORT_DEPTH_MAX;
 /// No block is larger than an eighth, so that the first eight Pods take nothing from each other.
 const LARGEST: std::ops::Range<u32> = 8..16;
 
-/// The blocks of one Egress and family.
+/// The blocks of one Egress address.
 pub struct PortBlocks {
     free: BTreeSet<u32>,
     used: BTreeMap<u32, IpAddr>,
@@ -26,10 +26,6 @@ impl Default for PortBlocks {
 impl PortBlocks {
     pub fn of(&self, pod: IpAddr) -> Option<u32> {
         self.of_pod.get(&pod).copied()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.used.is_empty()
     }
 
     /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not free.
@@ -93,5 +89,5 @@ fn no_two_pods_share_a_port_and_1024_fit() {
     assert_eq!(ranges.len(), 1_024);
     assert!(ranges.into_iter().flatten().eq(1_024..=u16::MAX));
     (0..3_000).for_each(|number| blocks.release(pod(number)));
-    assert!(blocks.is_empty() && blocks.free.into_iter().eq(LARGEST));
+    assert!(blocks.used.is_empty() && blocks.free.into_iter().eq(LARGEST));
 }

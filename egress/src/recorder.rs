@@ -50,9 +50,13 @@ impl Recorder {
         Recorder { node, term, tasks: JoinSet::new(), busy: BTreeSet::new() }
     }
 
+    pub fn is_busy(&self, rows: Rows) -> bool {
+        self.busy.contains(&rows)
+    }
+
     /// Asks for a command and proposes it, unless one is under way.
     pub fn offer(&mut self, rows: Rows, action: impl FnOnce() -> Option<Action>) {
-        if let Some(action) = (!self.busy.contains(&rows)).then(action).flatten() {
+        if let Some(action) = (!self.is_busy(rows)).then(action).flatten() {
             let recorded = record(self.node.clone(), self.term, action);
             self.busy.insert(rows);
             self.tasks.spawn(async move {

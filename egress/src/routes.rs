@@ -3,32 +3,23 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::PodAddress;
+use holdfast_bridge::gateway::{Balance, PodAddress};
 use holdfast_statemachine::Name;
 
-use crate::ports::PortBlocks;
+use crate::balancer::{Balancer, Demand};
+pub use crate::balancer::{Exit, Sources};
+use crate::placements::Placements;
+use crate::routed_pod::{Leg, RoutedPod, selection_of, sources_of};
 
-/// The usable addresses of each Egress in their order.
-pub type Sources = HashMap<Name, Vec<Exit>>;
-
-/// An Egress address, and the Node by which its traffic leaves.
-#[derive(PartialEq, Eq)]
-pub struct Exit {
-    pub address: IpAddr,
-    pub node: Name,
-    /// Whether that Node hosts it already.
-    pub realised: bool,
-}
-
+/// Changes only mark the Pods that they may concern. [`Routes::settle`] then gives these their addresses.
 #[derive(Default)]
 pub struct Routes {
-    pods: HashMap<IpAddr, PodAddress>,
-    sources: Sources,
+    pods: HashMap<IpAddr, RoutedPod>,
+    balancer: Balancer,
     of_egress: Index,
     /// The Pods that run on each Node or leave by it.
     of_node: Index,
@@ -39,11 +30,16 @@ pub struct Routes {
     changed_nodes: BTreeSet<Name>,
     /// For each Node that says what it has applied, the Pods that it has not, each with the number of its order.
     unapplied: HashMap<Name, HashMap<IpAddr, u64>>,
-    /// By Egress, and whether they are for IPv4.
-    blocks: HashMap<(Name, bool), PortBlocks>,
-    /// The selected Pods that are to get a block, and the Egress and block that Pods had before.
-    blockless: BTreeSet<IpAddr>,
-    former_blocks: HashMap<IpAddr, (Name, u32)>,
+    unsettled: BTreeSet<IpAddr>,
+    /// The Egresses whose balance has just changed, so that their Pods are spread again.
+    rebalanced: HashSet<Name>,
+    /// The address and the port block that each Pod had of an Egress, under an earlier leader or listing.
+    former: HashMap<(IpAddr, Name), (IpAddr, u32)>,
+    /// The Nodes whose agents know no destinations, the Pods of each Egress that are dropped for that, and whether
+    /// those have changed.
+    old_agents: HashSet<Name>,
+    obstructed: Index,
+    has_new_obstacles: bool,
 }
 
 #[derive(Default)]
@@ -70,81 +66,192 @@ impl Index {
 impl Routes {
     pub fn set_pod(&mut self, address: IpAddr, pod: Option<PodAddress>) {
         self.index(address, false);
-        let (before, egress) =
-            (self.pods.remove(&address).and_then(|it| it.egress), pod.as_ref().and_then(|it| it.egress.clone()));
-        if before != egress {
-            if let Some(Entry::Occupied(mut blocks)) = before.map(|it| self.blocks.entry((it, address.is_ipv4()))) {
-                blocks.get_mut().release(address);
-                if blocks.get().is_empty() {
-                    blocks.remove();
-                }
-            }
-            self.blockless.extend(egress.map(|_| address));
+        let before = self.pods.remove(&address);
+        let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref().map_or(&[][..], |it| it.legs.as_slice())));
+        let [had, has] = [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::sources).unwrap_or_default());
+        for source in had.difference(&has) {
+            self.balancer.leave(*source, address);
         }
-        self.pods.extend(pod.map(|pod| (address, pod)));
+        if let Some(now) = now {
+            self.unsettled.extend((!now.legs.is_empty()).then_some(address));
+            self.pods.insert(address, now);
+        }
         self.index(address, true);
     }
 
-    /// All Pods are about to be set, and each Node gets all of its routes again. Pods keep their port blocks.
+    /// All Pods are about to be set, and each Node gets all of its routes again. Pods keep their addresses and ports.
     pub fn begin_listing(&mut self) {
-        let mut former_blocks = std::mem::take(&mut self.former_blocks);
-        let routes = self.pods.keys().filter_map(|address| Some((*address, self.route(*address)?)));
-        former_blocks.extend(
-            routes.filter(|(_, it)| it.port_block != 0).map(|(at, it)| (at, (it.egress.into(), it.port_block))),
-        );
-        *self = Routes {
-            is_listed: true,
-            former_blocks,
-            unapplied: std::mem::take(&mut self.unapplied),
-            ..Routes::default()
-        };
+        for (address, pod) in std::mem::take(&mut self.pods) {
+            for Leg { egress, source, .. } in pod.legs {
+                self.former.extend(source.map(|it| ((address, egress), (it, self.balancer.block(it, address)))));
+            }
+        }
+        self.balancer.forget_pods();
+        (self.of_egress, self.of_node, self.obstructed) = (Index::default(), Index::default(), Index::default());
+        self.unsent.clear();
+        (self.is_listed, self.has_new_obstacles) = (true, true);
     }
 
     /// Takes the routes that a Node has from an earlier leader. They serve while the API server does not answer.
     pub fn adopt(&mut self, node: &Name, routes: Vec<v1::PodRoute>) {
-        for route in routes.into_iter().filter(|it| !it.egress.is_empty()) {
-            let (Ok(address), egress) = (route.address.parse(), Name::from(route.egress)) else { continue };
+        for route in routes {
+            let Ok(address) = route.address.parse::<IpAddr>() else { continue };
             let is_local = *route.node == **node;
-            let has_block = self
-                .blocks
-                .get(&(egress.clone(), IpAddr::is_ipv4(&address)))
-                .is_some_and(|it| it.of(address).is_some());
-            if !has_block && (is_local || !self.former_blocks.contains_key(&address)) {
-                self.former_blocks.insert(address, (egress.clone(), route.port_block));
+            for (egress, source, block) in sources_of(&route) {
+                if is_local {
+                    self.retract(address, &route, &egress, source);
+                }
+                let is_settled = self.pods.get(&address).and_then(|it| it.leg(&egress)?.source).is_some();
+                let key = (address, egress);
+                if !is_settled && (is_local || !self.former.contains_key(&key)) {
+                    self.former.insert(key, (source, block));
+                }
             }
-            if is_local && !self.is_listed && !self.pods.contains_key(&address) {
-                self.set_pod(
-                    address,
-                    Some(PodAddress { node: node.clone(), uid: route.pod_uid.into(), egress: Some(egress) }),
-                );
+            let is_selected = !route.egress.is_empty() || !route.by_destination.is_empty();
+            if is_local && is_selected && !self.is_listed && !self.pods.contains_key(&address) {
+                self.set_pod(address, Some(selection_of(&route)));
             }
         }
     }
 
-    /// Gives the new Pods their port blocks. The agents must have reported their routes before.
-    pub fn allot_ports(&mut self) {
-        let pods = std::mem::take(&mut self.blockless).into_iter();
-        let mut pods: Vec<_> = pods.filter_map(|it| Some((it, self.pods.get(&it)?.egress.clone()?))).collect();
-        pods.retain(|(address, egress)| {
-            let former = self.former_blocks.remove(address).filter(|(former, _)| former == egress);
-            let blocks = self.blocks.entry((egress.clone(), address.is_ipv4())).or_default();
-            former.is_none_or(|(_, block)| !blocks.claim(*address, block))
-        });
-        for (address, egress) in pods {
-            if let Some(halved) = self.blocks.entry((egress, address.is_ipv4())).or_default().take(address) {
+    /// Takes back an address that a Pod was given while its Node still `used` another. An idle Node may report after a
+    /// new leader has chosen, and if the Egress Node has failed too, nobody else knows the Pod's address.
+    fn retract(&mut self, address: IpAddr, route: &v1::PodRoute, egress: &Name, used: IpAddr) {
+        let Some(pod) = self.pods.get_mut(&address) else { return };
+        let is_same_pod = *pod.selection.uid == *route.pod_uid && *pod.selection.node == *route.node;
+        if !is_same_pod || self.balancer.balance(egress) == Balance::First {
+            return;
+        }
+        let leg = pod.legs.iter_mut().find(|it| it.egress == *egress);
+        let Some(given) = leg.and_then(|leg| leg.source.take_if(|it| *it != used)) else { return };
+        if !pod.sources().contains(&given) {
+            self.balancer.leave(given, address);
+        }
+        self.unsettled.insert(address);
+    }
+
+    /// Gives addresses and port blocks to the Pods that a change may concern. The agents must have reported their
+    /// routes before. Returns whether [`Routes::too_old`] may have changed.
+    pub fn settle(&mut self) -> bool {
+        let unsettled = std::mem::take(&mut self.unsettled);
+        // All Pods get back what they had before any gets something new.
+        if !self.former.is_empty() {
+            for address in &unsettled {
+                self.restore(*address);
+            }
+        }
+        for address in unsettled {
+            self.choose(address);
+        }
+        self.rebalanced.clear();
+        if self.is_listed {
+            self.former = HashMap::new();
+        }
+        std::mem::take(&mut self.has_new_obstacles)
+    }
+
+    fn restore(&mut self, address: IpAddr) {
+        let Some(pod) = self.pods.get_mut(&address) else { return };
+        let (mut sources, mut halved) = (pod.sources(), Vec::new());
+        for leg in pod.legs.iter_mut().filter(|it| it.source.is_none()) {
+            let Some((source, block)) = self.former.remove(&(address, leg.egress.clone())) else { continue };
+            leg.source = Some(source);
+            if sources.insert(source) {
+                halved.extend(self.balancer.join(source, address, block));
+            }
+        }
+        for other in halved {
+            self.index(other, true);
+        }
+    }
+
+    fn choose(&mut self, address: IpAddr) {
+        let Some(pod) = self.pods.get(&address) else { return };
+        let legs: Vec<Leg> = pod.legs.iter().map(|leg| self.next_leg(address, &pod.selection, leg)).collect();
+        if legs == pod.legs {
+            return;
+        }
+        let next = RoutedPod { selection: pod.selection.clone(), legs };
+        let (had, has) = (pod.sources(), next.sources());
+        self.index(address, false);
+        self.pods.insert(address, next);
+        self.index(address, true);
+        for source in had.difference(&has) {
+            self.balancer.leave(*source, address);
+        }
+        for source in has.difference(&had) {
+            if let Some(halved) = self.balancer.join(*source, address, 0) {
                 self.index(halved, true);
             }
         }
-        if self.is_listed {
-            self.former_blocks = HashMap::new();
+    }
+
+    fn next_leg(&self, address: IpAddr, pod: &PodAddress, Leg { egress, source, .. }: &Leg) -> Leg {
+        let may_move = self.rebalanced.contains(egress);
+        let exit = self.balancer.choose(Demand { egress, pod: address, node: &pod.node, source: *source, may_move });
+        // An old Egress Node can serve a Pod's default, because the Pod's Node sends it nothing else.
+        let own_node = (!pod.by_destination.is_empty()).then_some(&pod.node);
+        let egress_node = exit.map(|it| &it.node).filter(|_| pod.egress.as_ref() != Some(egress));
+        let too_old = own_node.into_iter().chain(egress_node).find(|node| self.old_agents.contains(*node)).cloned();
+        Leg {
+            egress: egress.clone(),
+            source: exit.map(|it| it.address).or(*source),
+            exit: exit.filter(|_| too_old.is_none()).cloned(),
+            too_old,
         }
     }
 
     /// Whether a Node runs a Pod that leaves from this address.
     pub fn is_used_on(&self, node: &Name, egress_ip: IpAddr) -> bool {
-        let pods = self.of_node.0.get(node).into_iter().flatten().filter_map(|at| Some((*at, self.pods.get(at)?)));
-        pods.filter(|(_, pod)| pod.node == *node)
-            .any(|(at, pod)| source(&self.sources, at, pod).is_some_and(|it| it.address == egress_ip))
+        let pods = self.of_node.0.get(node).into_iter().flatten().filter_map(|at| self.pods.get(at));
+        let mut legs = pods.filter(|pod| pod.selection.node == *node).flat_map(|pod| &pod.legs);
+        legs.any(|leg| leg.exit.as_ref().is_some_and(|it| it.address == egress_ip))
+    }
+
+    /// Why the traffic of a Pod by an Egress is dropped for an old agent. Without a Pod, that of any Pod.
+    pub fn too_old(&self, egress: &Name, pod: Option<IpAddr>) -> Option<String> {
+        let pod = pod.or_else(|| self.obstructed.0.get(egress)?.first().copied())?;
+        self.pods.get(&pod)?.leg(egress)?.too_old.as_ref().map(too_old)
+    }
+
+    pub fn has_old_agent(&self, node: &Name) -> bool {
+        self.old_agents.contains(node)
+    }
+
+    /// Notes whether a Node's agent is of the release that knows no destinations.
+    pub fn set_old_agent(&mut self, node: &Name, is_old: bool) {
+        if is_old && self.old_agents.insert(node.clone()) {
+            self.unsettled.extend(self.of_node.get(node));
+        } else if !is_old && self.old_agents.remove(node) {
+            self.unsettled.extend(self.obstructed.0.values().flatten());
+        }
+    }
+
+    /// Takes the balance of each Egress and the zone of each Node from the ledger.
+    pub fn follow(&mut self, decided: &Placements) {
+        let balances = decided.steering.iter().filter(|(_, it)| it.balance != Balance::First);
+        let balances = balances.map(|(egress, it)| (egress.clone(), it.balance)).collect();
+        let zones = decided.nodes.iter().filter_map(|(node, host)| Some((node.clone(), host.zone()?.clone())));
+        self.set_balances(balances, zones.collect());
+    }
+
+    fn set_balances(&mut self, balances: HashMap<Name, Balance>, zones: HashMap<Name, Name>) {
+        for egress in differing(&self.balancer.balances, &balances) {
+            // A new leader has no Pods yet, and must not move those that it is about to adopt.
+            let Some(pods) = self.of_egress.0.get(&egress) else { continue };
+            self.unsettled.extend(pods);
+            self.rebalanced.insert(egress);
+        }
+        let moved = differing(&self.balancer.zones, &zones);
+        for node in &moved {
+            self.unsettled.extend(self.of_node.get(node));
+        }
+        for (egress, _) in balances.iter().filter(|(_, balance)| **balance == Balance::Zone) {
+            if self.balancer.exits(egress).iter().any(|it| moved.contains(&it.node)) {
+                self.unsettled.extend(self.of_egress.get(egress));
+            }
+        }
+        (self.balancer.balances, self.balancer.zones) = (balances, zones);
     }
 
     /// A Node has the routes of its orders up to this one in the kernel.
@@ -162,15 +269,23 @@ impl Routes {
         self.unapplied.get(node).map(|unapplied| is_sent && !unapplied.contains_key(&pod))
     }
 
-    pub fn set_sources(&mut self, sources: Sources) {
-        let changed = self.of_egress.0.iter().filter(|(egress, _)| self.sources.get(*egress) != sources.get(*egress));
-        let changed: Vec<IpAddr> = changed.flat_map(|(_, pods)| pods).copied().collect();
-        for pod in &changed {
-            self.index(*pod, false);
+    /// Replaces the available addresses of all Egresses.
+    pub fn set_sources(&mut self, mut sources: Sources) {
+        for egress in differing(&self.balancer.sources, &sources) {
+            self.set_exits(&egress, sources.remove(&egress).unwrap_or_default());
         }
-        self.sources = sources;
-        for pod in changed {
-            self.index(pod, true);
+    }
+
+    /// Replaces the available addresses of one Egress. One that is deleted has none.
+    pub fn set_exits(&mut self, egress: &Name, exits: Vec<Exit>) {
+        if self.balancer.exits(egress) == exits {
+            return;
+        }
+        self.unsettled.extend(self.of_egress.get(egress));
+        if exits.is_empty() {
+            self.balancer.sources.remove(egress);
+        } else {
+            self.balancer.sources.insert(egress.clone(), exits);
         }
     }
 
@@ -194,8 +309,8 @@ impl Routes {
         let unsent = self.unsent.insert(node.clone(), BTreeSet::new());
         order.all_routes = unsent.is_none() && self.is_listed;
         for address in unsent.unwrap_or_else(|| self.of_node.get(node)) {
-            match self.route(address).filter(|route| *route.node == **node || *route.egress_node == **node) {
-                Some(route) => order.routes.push(route),
+            match self.pods.get(&address).filter(|pod| pod.nodes().any(|it| it == node)) {
+                Some(pod) => order.routes.push(pod.route(address, &self.balancer)),
                 None => order.ended_routes.push(address.to_string()),
             }
             if let Some(unapplied) = self.unapplied.get_mut(node) {
@@ -205,24 +320,20 @@ impl Routes {
     }
 
     pub fn route(&self, address: IpAddr) -> Option<v1::PodRoute> {
-        let pod = self.pods.get(&address)?;
-        let way = source(&self.sources, address, pod);
-        let way = way.map(|it| (it.address.to_string(), it.node.to_string(), it.realised));
-        let (source, egress_node, realised) = way.unwrap_or_default();
-        let (pod_uid, node, selected) = (pod.uid.to_string(), pod.node.to_string(), pod.egress.is_some());
-        let block = pod.egress.clone().and_then(|egress| self.blocks.get(&(egress, address.is_ipv4()))?.of(address));
-        let (egress, port_block) = (pod.egress.as_deref().unwrap_or_default().to_owned(), block.unwrap_or(0));
-        let address = address.to_string();
-        Some(v1::PodRoute { address, pod_uid, node, selected, source, egress_node, realised, egress, port_block })
+        Some(self.pods.get(&address)?.route(address, &self.balancer))
     }
 
     /// Enters a Pod in the indexes or takes it out, and notes that for the Nodes that it concerns.
     fn index(&mut self, address: IpAddr, is_in: bool) {
         let Some(pod) = self.pods.get(&address) else { return };
-        if let Some(egress) = &pod.egress {
-            self.of_egress.set(egress, address, is_in);
+        for leg in &pod.legs {
+            self.of_egress.set(&leg.egress, address, is_in);
+            if leg.too_old.is_some() {
+                self.obstructed.set(&leg.egress, address, is_in);
+                self.has_new_obstacles = true;
+            }
         }
-        for node in source(&self.sources, address, pod).map(|it| &it.node).into_iter().chain([&pod.node]) {
+        for node in pod.nodes() {
             self.of_node.set(node, address, is_in);
             if let Some(unsent) = self.unsent.get_mut(node) {
                 unsent.insert(address);
@@ -232,6 +343,11 @@ impl Routes {
     }
 }
 
-fn source<'a>(sources: &'a Sources, address: IpAddr, pod: &PodAddress) -> Option<&'a Exit> {
-    sources.get(pod.egress.as_ref()?)?.iter().find(|it| it.address.is_ipv4() == address.is_ipv4())
+pub fn too_old(node: &Name) -> String {
+    format!("the agent on Node {node} is too old for Egress destinations: upgrade it")
+}
+
+/// The keys whose values differ, or that only one of two maps has.
+fn differing<V: PartialEq>(one: &HashMap<Name, V>, other: &HashMap<Name, V>) -> BTreeSet<Name> {
+    one.keys().chain(other.keys()).filter(|key| one.get(*key) != other.get(*key)).cloned().collect()
 }

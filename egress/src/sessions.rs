@@ -18,6 +18,7 @@ use tracing::warn;
 use super::options::GatewayOptions;
 use crate::lease::{Agent, Identity, with_margin};
 use crate::placements::{Item, Owner, Place, Placements};
+use crate::watchlist::Watchlist;
 use crate::witnesses::WitnessSets;
 
 /// For how long the connections of an address wait for its next Node.
@@ -26,11 +27,21 @@ const HAND_OVER: Duration = Duration::from_secs(2);
 const STRAGGLERS: Duration = Duration::from_secs(10);
 /// A roll call takes a round trip. A lease that is not cleared after this long is reported.
 const OVERDUE: Duration = Duration::from_secs(1);
+/// The longest time for which the sessions of a large cluster are not looked through.
+const CALM: Duration = Duration::from_millis(500);
+
+/// The Nodes that list each address as their own.
+type Listings<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
 
 pub struct Sessions {
     options: GatewayOptions,
     pub agents: BTreeMap<Name, Agent>,
     pub witnesses: WitnessSets,
+    pub watchlist: Watchlist,
+    /// The Nodes that have been called, lost or recorded. The caller takes them, and sends their orders.
+    pub due: BTreeSet<Name>,
+    /// Until then no agent can have missed two heartbeats.
+    calm_until: Instant,
     /// The Nodes that would be lost if the witnesses agreed.
     overdue: BTreeSet<Name>,
     /// What can be done about that.
@@ -91,6 +102,9 @@ impl Sessions {
             options,
             agents: agents.collect(),
             witnesses,
+            watchlist: Watchlist::default(),
+            due: BTreeSet::new(),
+            calm_until: now,
             overdue: BTreeSet::new(),
             remedy: String::new(),
             hand_overs: HashMap::new(),
@@ -100,9 +114,13 @@ impl Sessions {
 
     /// See [`Agent::open`].
     pub fn open(&mut self, node: &Name, identity: Identity, now: Instant) -> bool {
-        let is_open = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now)).open(identity);
+        let agent = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now));
+        let is_open = agent.open(identity);
         if is_open {
             self.witnesses.close(node);
+        } else if agent.call(self.options.lease, now) {
+            // A Node that has rebooted need not wait for the idle periods of its last boot.
+            self.due.insert(node.clone());
         }
         is_open
     }
@@ -118,6 +136,9 @@ impl Sessions {
         // A witness is called even while it gets no lease, because its own loss may wait for its answer.
         let mut order =
             agent.order(has_more).or_else(|| self.witnesses.has_unsent(node, now).then(|| agent.empty_order())?)?;
+        if !self.watchlist.has(node) {
+            agent.let_idle(&mut order, self.options.lease, now);
+        }
         self.witnesses.send(node, &mut order, now);
         Some(order)
     }
@@ -150,34 +171,46 @@ impl Sessions {
     pub fn expire(&mut self, decided: &Placements, now: Instant) -> bool {
         let GatewayOptions { lease, vanish_share, .. } = self.options;
         self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER);
+        if self.watchlist.nodes().is_some() && now < self.calm_until && !self.witnesses.is_in_doubt() {
+            return false;
+        }
+        if self.watchlist.begins_roll_call(&self.agents, lease, now) {
+            let called = self.agents.iter_mut().filter_map(|(node, it)| it.call(lease, now).then(|| node.clone()));
+            self.due.extend(called);
+        }
+        let suspicions = self.agents.values().filter(|it| it.is_leased()).map(|it| it.suspect_at(lease));
+        self.calm_until = suspicions.fold(now + CALM.min(lease / 3), Instant::min);
         self.agents
             .retain(|_, it| it.has_stream() || [&it.wanted, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
         let has_vanished = |agent: &Agent| agent.state() == Some(&SessionState::Vanished);
-        let is_active = |agent: &Agent| agent.state() == Some(&SessionState::Active);
         let count = |counts: &dyn Fn(&Agent) -> bool| self.agents.values().filter(|agent| counts(agent)).count();
         let all = count(&|agent| agent.carries() || has_vanished(agent));
         let are_many = |some: usize| some >= 2 && some * 100 >= all * vanish_share;
         // Agents that fall silent together are lost up to a heartbeat apart.
         let window = with_margin(lease) / 2;
         let at_once =
-            count(&|it| (is_active(it) || has_vanished(it)) && it.lost_at < now + window && now < it.lost_at + lease);
-        if are_many(at_once) || are_many(count(&has_vanished)) {
+            count(&|it| (it.is_active() || has_vanished(it)) && it.lost_at < now + window && now < it.lost_at + lease);
+        if are_many(at_once) || are_many(count(&|it| has_vanished(it) || it.is_presumed_idle())) {
             self.were_many = now;
         }
         let has_ended = |agent: &Agent| agent.is_leased() && now >= agent.lost_at;
         let last_end = self.agents.values().filter(|agent| has_ended(agent)).map(|agent| agent.lost_at).max();
         let (mut has_changed, mut overdue) = (self.witnesses.review(decided, last_end, now), BTreeSet::new());
         for (node, agent) in &mut self.agents {
-            let is_ready = decided.nodes.get(node).is_some_and(|host| host.is_ready);
+            let is_ready = || decided.nodes.get(node).is_some_and(|host| host.is_ready);
             if has_ended(agent) && !self.witnesses.have_cleared(agent.lost_at, now) {
                 overdue.extend((now >= agent.lost_at + OVERDUE).then(|| node.clone()));
+            } else if has_ended(agent) && agent.may_hold.is_none() && !self.watchlist.has(node) {
+                agent.presume_idle(now);
+                has_changed = true;
             } else if has_ended(agent) {
-                let stays = is_active(agent) && is_ready && are_many(at_once);
+                let stays = agent.is_active() && is_ready() && are_many(at_once);
                 warn!(%node, placements_stay = stays, "agent lease expired");
                 agent.lose(stays, now);
                 self.witnesses.close(node);
+                self.due.insert(node.clone());
                 has_changed = true;
-            } else if has_vanished(agent) && (!is_ready || now >= self.were_many + STRAGGLERS) {
+            } else if has_vanished(agent) && (!is_ready() || now >= self.were_many + STRAGGLERS) {
                 (agent.wanted, has_changed) = (None, true);
             }
         }
@@ -202,7 +235,25 @@ impl Sessions {
     }
 
     pub fn recorded(&mut self) {
-        self.agents.values_mut().for_each(|agent| agent.recorded.clone_from(&agent.proposed));
+        for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
+            agent.recorded.clone_from(&agent.proposed);
+            self.due.insert(node.clone());
+        }
+    }
+
+    /// Updates the watchlist after [`assign`](Sessions::assign), and calls the idle agents on it.
+    pub fn watch(&mut self, decided: &Placements, standings: &[AddressState], now: Instant) {
+        let placed = decided.addresses.iter().filter_map(|it| match &it.place {
+            Place::On(node) => Some(node),
+            _ => None,
+        });
+        let needed = placed.chain(standings.iter().filter_map(AddressState::node)).chain(self.witnesses.members());
+        self.watchlist.update(&self.agents, decided.nodes.len(), needed);
+        for (node, agent) in &mut self.agents {
+            if self.watchlist.has(node) && agent.call(self.options.lease, now) {
+                self.due.insert(node.clone());
+            }
+        }
     }
 
     /// Assigns Egress IPs to the agents. Returns the state of each IP in `decided`.
@@ -216,13 +267,19 @@ impl Sessions {
         for (node, agent) in &self.agents {
             agent.may_hold.iter().flatten().for_each(|address| holders.entry(*address).or_default().push(node));
         }
+        let mut listings = Listings::new();
+        if decided.addresses.iter().any(|it| matches!(it.place, Place::Static(_))) {
+            for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.carries()) {
+                agent.own_addresses.iter().for_each(|it| listings.entry(*it).or_default().push((node, agent)));
+            }
+        }
         let mut told = HashMap::<Name, BTreeMap<_, _>>::new();
         let remedy = &self.remedy;
         let silence = |node: &Name| {
             self.overdue.contains(node).then(|| format!("the agent on Node {node} is unresponsive, and {remedy}"))
         };
         let stand = |it: &Item| {
-            let (node, agent) = self.carrier(it, decided)?;
+            let (node, agent) = self.carrier(it, decided, &listings)?;
             let waiting = |why: &str| Err(AddressState::Waiting(node.clone(), why.to_owned()));
             let carried = || {
                 silence(node)
@@ -235,7 +292,7 @@ impl Sessions {
             if !agent.was_told(it.address, it.assignment.epoch) {
                 let other = holders.get(&it.address).into_iter().flatten().copied().find(|holder| *holder != node);
                 match other.or(unknown) {
-                    _ if !agent.takes() => {
+                    _ if !agent.takes() || !agent.is_awake() => {
                         return waiting(silence(node).as_deref().unwrap_or("its agent is not ready"));
                     }
                     Some(other) => {
@@ -267,7 +324,12 @@ impl Sessions {
     }
 
     /// The Node that is to host an address, if its agent can.
-    fn carrier<'a>(&'a self, it: &'a Item, decided: &Placements) -> Result<(&'a Name, &'a Agent), AddressState> {
+    fn carrier<'a>(
+        &'a self,
+        it: &'a Item,
+        decided: &Placements,
+        listings: &Listings<'a>,
+    ) -> Result<(&'a Name, &'a Agent), AddressState> {
         let address = it.address;
         match &it.place {
             Place::Nowhere => Err(AddressState::Unplaced),
@@ -280,15 +342,19 @@ impl Sessions {
                 ))),
                 _ => Err(AddressState::Waiting(node.clone(), "no agent there hosts Egress IPs".to_owned())),
             },
-            Place::Static(owner) => self.owner(address, owner, decided).map_err(AddressState::Blocked),
+            Place::Static(owner) => Sessions::owner(address, owner, decided, listings).map_err(AddressState::Blocked),
         }
     }
 
     /// The Node of a static Egress IP. Another Node does not get it, nor take it from this one, by listing it too.
-    fn owner(&self, address: IpAddr, owner: &Owner, decided: &Placements) -> Result<(&Name, &Agent), String> {
+    fn owner<'a>(
+        address: IpAddr,
+        owner: &Owner,
+        decided: &Placements,
+        listings: &Listings<'a>,
+    ) -> Result<(&'a Name, &'a Agent), String> {
         let hosts = |agent: &Agent| agent.may_hold.as_ref().is_some_and(|held| held.contains(&address));
-        let listing = self.agents.iter().filter(|(_, it)| it.carries() && it.own_addresses.contains(&address));
-        let mut owners: Vec<_> = listing.collect();
+        let mut owners = listings.get(&address).cloned().unwrap_or_default();
         let first = owners.first().map(|(node, _)| *node).ok_or(format!("no Node has {address} on an interface"))?;
         owners.retain(|(node, _)| decided.nodes.get(*node).is_some_and(|host| !host.is_drained));
         match owner {

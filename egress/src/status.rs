@@ -20,6 +20,7 @@ use super::sessions::{AddressState, Sessions};
 use crate::health::Health;
 use crate::lease::{Agent, millis};
 use crate::placements::Placements;
+use crate::pulses::Pulses;
 
 type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
 
@@ -28,10 +29,12 @@ pub struct Gateway {
     pub(super) options: GatewayOptions,
     /// State shared with the Kubernetes bridge.
     pub view: Arc<GatewayView>,
+    pub(super) pulses: Pulses,
     pub(super) renewals: Counter,
     sessions: Labelled<Gauge>,
     addresses: Labelled<Gauge>,
     moves: Labelled<Histogram>,
+    bgp_peers: Labelled<Gauge>,
 }
 
 impl Gateway {
@@ -39,10 +42,16 @@ impl Gateway {
     pub fn new(options: GatewayOptions) -> Gateway {
         let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
         drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
-        let (view, renewals, sessions, addresses) = Default::default();
-        let gateway = Gateway { options, view, renewals, sessions, addresses, moves };
+        let (view, pulses, renewals, sessions, addresses, bgp_peers) = Default::default();
+        let gateway = Gateway { options, view, pulses, renewals, sessions, addresses, moves, bgp_peers };
         gateway.count(&[], &[]);
+        gateway.count_bgp_peers(0, 0);
         gateway
+    }
+
+    /// Notes that the caller's runtime reads an agent's stream. While that runtime is behind, no agent is declared lost.
+    pub fn note_stream(&self) {
+        self.pulses.watch_current();
     }
 
     /// Adds its metrics to a registry that has the prefix `holdfast`.
@@ -52,6 +61,12 @@ impl Gateway {
         registry.register("gateway_renewals", "Agent leases granted or renewed by this replica", self.renewals.clone());
         let help = "Duration of each step of an Egress IP move: release by the old Node, takeover by the new Node";
         registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
+        registry.register("gateway_bgp_peers", "BGP sessions of all agents by state", self.bgp_peers.clone());
+    }
+
+    pub(super) fn count_bgp_peers(&self, established: i64, down: i64) {
+        self.bgp_peers.get_or_create(&[("state", "established")]).set(established);
+        self.bgp_peers.get_or_create(&[("state", "down")]).set(down);
     }
 
     /// Sets the gauges, from the state of each session and of each address.
@@ -141,6 +156,7 @@ impl AddressStates {
             trouble: agent.trouble.clone(),
             witness: sessions.witnesses.is_member(node),
             warnings: health.warnings(node, now),
+            ..v1::NodeSession::default()
         };
         let address = |((egress, address), it): (&(Name, IpAddr), &Since)| {
             let (node, why_not) = match it.standing.realised(*address) {

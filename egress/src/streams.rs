@@ -9,8 +9,8 @@ use holdfast_statemachine::attachment::PutAgent;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-/// The sending half of one agent's stream.
-pub type Responses = mpsc::Sender<Result<v1::SessionResponse, Status>>;
+/// The sending half of one agent's stream. Messages are boxed, because a channel allocates its slots 32 at a time.
+pub type Responses = mpsc::Sender<Result<Box<v1::SessionResponse>, Status>>;
 
 /// An agent has opened a stream.
 pub struct Hello {

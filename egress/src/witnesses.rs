@@ -89,6 +89,11 @@ impl WitnessSets {
         self.sets.last().is_some_and(|set| set.members.iter().any(|it| it.node == *node))
     }
 
+    /// The members of all sets that may be in use.
+    pub fn members(&self) -> impl Iterator<Item = &Name> {
+        self.sets.iter().flat_map(|set| &set.members).map(|it| &it.node)
+    }
+
     /// An agent of this identity runs now, so an earlier boot of its machine does not.
     pub fn note_identity(&mut self, node: &Name, identity: &Identity) {
         self.identities.insert(node.clone(), identity.clone());
@@ -265,14 +270,13 @@ impl WitnessSets {
 
     /// The members for which there is a roll call to send.
     pub fn to_call(&self, now: Instant) -> impl Iterator<Item = &Name> {
-        let members = self.sets.iter().flat_map(|set| &set.members).map(|it| &it.node);
-        members.filter(move |node| self.is_to_call(node, now))
+        self.members().filter(move |node| self.is_to_call(node, now))
     }
 
     fn is_to_call(&self, node: &Name, now: Instant) -> bool {
         self.needed.zip(self.testimonies.get(node)).is_some_and(|(needed, it)| {
             let is_stale = it.answered.is_none_or(|at| at < needed || now >= at + CALL_PAUSE);
-            let is_member = || self.sets.iter().flat_map(|set| &set.members).any(|it| it.node == *node);
+            let is_member = || self.members().any(|it| it == node);
             it.is_open && it.report.is_some() && it.called.is_none() && is_stale && is_member()
         })
     }
@@ -284,9 +288,10 @@ impl WitnessSets {
 
     /// Puts into an order what the agent has not heard yet.
     pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder, now: Instant) {
-        order.report_now = self.is_to_call(node, now);
+        let is_to_call = self.is_to_call(node, now);
+        order.report_now |= is_to_call;
         let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else { return };
-        it.called = it.called.or(order.report_now.then_some((order.number, now)));
+        it.called = it.called.or(is_to_call.then_some((order.number, now)));
         if let Some(current) = self.sets.last().filter(|_| self.are_own && it.report.is_some())
             && !std::mem::replace(&mut it.has_config, true)
         {

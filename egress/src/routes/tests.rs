@@ -1,21 +1,55 @@
+//! Tests of the choice of addresses, and of what each Node is sent.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 use super::*;
+
+const NODES: [&str; 4] = ["a", "b", "c", "d"];
+
+fn pod_ip(number: u8) -> IpAddr {
+    [10, 0, 0, number].into()
+}
+
+/// A Pod with an Egress for all destinations, and one for 198.18.0.0/15.
+fn pod(node: &str, default: Option<&str>, scoped: Option<&str>) -> PodAddress {
+    let cidrs = vec!["198.18.0.0/15".parse().expect("a CIDR")];
+    let by_destination = scoped.map(|egress| (Some(Name::from(egress)), cidrs)).into_iter().collect();
+    PodAddress { node: node.into(), uid: "u".into(), egress: default.map(Name::from), by_destination }
+}
+
+fn exit(number: u8, node: &str) -> Exit {
+    Exit { address: [192, 0, 2, number].into(), node: node.into(), realised: true }
+}
+
+fn order(routes: &mut Routes, node: &str) -> v1::NodeOrder {
+    let mut order = v1::NodeOrder::default();
+    routes.settle();
+    routes.send(&node.into(), &mut order);
+    order
+}
+
+/// The last byte of each Pod's default source.
+fn sources(routes: &mut Routes, pods: u8) -> String {
+    routes.settle();
+    let routes = (0..pods).map(|number| routes.route(pod_ip(number)).expect("it is a Pod"));
+    routes.map(|it| it.source.chars().last().unwrap_or('-')).collect()
+}
+
+fn balanced(balance: Balance) -> HashMap<Name, Balance> {
+    [("e".into(), balance)].into()
+}
 
 #[test]
 fn a_move_is_sent_to_the_node_of_the_pod_and_to_both_egress_nodes_alone() {
     let mut routes = Routes::default();
     routes.begin_listing();
-    routes.set_pod(
-        [10, 0, 0, 1].into(),
-        Some(PodAddress { node: "a".into(), uid: "u".into(), egress: Some("e".into()) }),
-    );
+    routes.set_pod(pod_ip(1), Some(pod("a", Some("e"), None)));
     let mut place = |node: &str| {
-        let source = Exit { address: [192, 0, 2, 1].into(), node: node.into(), realised: true };
-        routes.set_sources([("e".into(), vec![source])].into());
-        ["a", "b", "c", "d"].map(|node| {
-            let mut order = v1::NodeOrder::default();
-            routes.send(&node.into(), &mut order);
-            (order.all_routes, order.routes.len(), order.ended_routes.len())
-        })
+        routes.set_sources([("e".into(), vec![exit(1, node)])].into());
+        NODES.map(|node| order(&mut routes, node)).map(|it| (it.all_routes, it.routes.len(), it.ended_routes.len()))
     };
     assert_eq!(place("b"), [(true, 1, 0), (true, 1, 0), (true, 0, 0), (true, 0, 0)]);
     assert_eq!(place("c"), [(false, 1, 0), (false, 0, 1), (false, 1, 0), (false, 0, 0)]);
@@ -25,21 +59,235 @@ fn a_move_is_sent_to_the_node_of_the_pod_and_to_both_egress_nodes_alone() {
 #[test]
 fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
     let mut routes = Routes::default();
-    let pod = |last| {
-        (IpAddr::from([10, 0, 0, last]), PodAddress { node: "a".into(), uid: "u".into(), egress: Some("e".into()) })
-    };
-    let (address, node, egress) = (pod(2).0.to_string(), "a".to_owned(), "e".to_owned());
-    routes.adopt(&"a".into(), vec![v1::PodRoute { address, node, egress, port_block: 8, ..Default::default() }]);
-    let send_to_b = |routes: &mut Routes| {
-        let source = Exit { address: [192, 0, 2, 1].into(), node: "b".into(), realised: true };
-        routes.set_sources([("e".into(), vec![source])].into());
-        routes.allot_ports();
-        let mut order = v1::NodeOrder::default();
-        routes.send(&"b".into(), &mut order);
-        (order.all_routes, order.routes.iter().map(|it| it.port_block).collect::<Vec<_>>())
-    };
-    assert_eq!(send_to_b(&mut routes), (false, vec![8]));
+    let [address, node, egress, source] = ["10.0.0.2", "a", "e", "192.0.2.1"].map(str::to_owned);
+    let route = v1::PodRoute { address, node, egress, source, port_block: 8, ..Default::default() };
+    routes.adopt(&"a".into(), vec![route]);
+    routes.set_exits(&"e".into(), vec![exit(1, "b")]);
+    let blocks = |it: v1::NodeOrder| (it.all_routes, it.routes.iter().map(|it| it.port_block).collect::<Vec<_>>());
+    assert_eq!(blocks(order(&mut routes, "b")), (false, vec![8]));
     routes.begin_listing();
-    [1, 2].map(pod).into_iter().for_each(|(address, pod)| routes.set_pod(address, Some(pod)));
-    assert_eq!(send_to_b(&mut routes), (true, vec![9, 8]));
+    for number in [1, 2] {
+        routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
+    }
+    assert_eq!(blocks(order(&mut routes, "b")), (true, vec![9, 8]));
+}
+
+#[test]
+fn a_pod_keeps_its_address_if_its_node_reports_after_a_new_leader_has_chosen() {
+    let mut routes = Routes::default();
+    routes.set_balances(balanced(Balance::Spread), HashMap::new());
+    routes.set_exits(&"e".into(), vec![exit(1, "b"), exit(2, "c")]);
+    routes.begin_listing();
+    for number in 0..2 {
+        routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
+    }
+    assert_eq!(sources(&mut routes, 2), "12");
+    let chosen = routes.route(pod_ip(0)).expect("it is a Pod");
+    let used = v1::PodRoute { source: "192.0.2.2".to_owned(), egress_node: "c".to_owned(), port_block: 12, ..chosen };
+    routes.adopt(&"a".into(), vec![v1::PodRoute { pod_uid: "earlier".to_owned(), ..used.clone() }]);
+    assert_eq!(sources(&mut routes, 2), "12", "the route of an earlier Pod with that IP does not count");
+    routes.adopt(&"a".into(), vec![used.clone()]);
+    assert_eq!(sources(&mut routes, 2), "22");
+    assert_eq!(order(&mut routes, "c").routes.first(), Some(&used));
+    assert_eq!(order(&mut routes, "b").routes.len(), 0);
+}
+
+#[test]
+fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
+    let (mut routes, egress) = (Routes::default(), Name::from("e"));
+    for number in 0..6 {
+        routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
+    }
+    let all = vec![exit(1, "b"), exit(2, "c"), exit(3, "d")];
+    routes.set_exits(&egress, all.clone());
+    assert_eq!(sources(&mut routes, 6), "111111");
+    routes.set_balances(balanced(Balance::Spread), HashMap::new());
+    assert_eq!(sources(&mut routes, 6), "232311");
+    routes.set_exits(&egress, vec![exit(1, "b"), Exit { realised: false, ..exit(2, "b") }, exit(3, "d")]);
+    assert_eq!(sources(&mut routes, 6), "232311", "an address that fails over keeps its Pods");
+    routes.set_exits(&egress, Vec::new());
+    assert_eq!(sources(&mut routes, 6), "------");
+    routes.set_exits(&egress, all.clone());
+    assert_eq!(sources(&mut routes, 6), "232311");
+    routes.set_exits(&egress, vec![exit(1, "b"), exit(3, "d")]);
+    assert_eq!(sources(&mut routes, 6), "133311");
+    routes.set_exits(&egress, all);
+    routes.set_pod(pod_ip(6), Some(pod("a", Some("e"), None)));
+    assert_eq!(sources(&mut routes, 7), "1333112", "an address that returns gets only new Pods");
+}
+
+#[test]
+fn a_pod_that_needs_an_address_gets_one_that_passes_traffic() {
+    let (mut routes, egress) = (Routes::default(), Name::from("e"));
+    let pending = |number: u8, node: &str| Exit { realised: false, ..exit(number, node) };
+    let zones = ["a", "b", "c"].map(|node| (Name::from(node), Name::from("west")));
+    routes.set_balances(balanced(Balance::Zone), zones.into());
+    routes.set_exits(&egress, vec![pending(1, "d"), pending(2, "d")]);
+    for number in 0..2 {
+        routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
+    }
+    assert_eq!(sources(&mut routes, 2), "12", "the Pods of a new Egress are spread before it is hosted");
+    routes.set_exits(&egress, vec![exit(1, "d"), exit(2, "d"), pending(3, "b"), exit(4, "c")]);
+    routes.set_pod(pod_ip(2), Some(pod("a", Some("e"), None)));
+    assert_eq!(sources(&mut routes, 3), "444");
+}
+
+#[test]
+fn traffic_is_dropped_and_reported_where_an_old_agent_would_give_it_a_wrong_source() {
+    let mut routes = Routes::default();
+    routes.set_sources([("e".into(), vec![exit(1, "b")]), ("f".into(), vec![exit(2, "c")])].into());
+    routes.set_pod(pod_ip(0), Some(pod("a", Some("e"), Some("f"))));
+    routes.set_pod(pod_ip(1), Some(pod("a", None, Some("f"))));
+    routes.set_pod(pod_ip(2), Some(pod("a", Some("e"), None)));
+    let mut with_old = |old: &str| {
+        for node in NODES {
+            routes.set_old_agent(&node.into(), node == old);
+        }
+        let is_news = routes.settle();
+        let faults = ["e", "f"].map(|it| routes.too_old(&it.into(), None).is_some_and(|why| why.contains("too old")));
+        let scoped = routes.route(pod_ip(1)).expect("it is a Pod");
+        (is_news, sources(&mut routes, 3), scoped.selected, scoped.by_destination[0].source.is_empty(), faults)
+    };
+    assert_eq!(with_old("b"), (false, "1-1".to_owned(), false, false, [false, false]));
+    assert_eq!(with_old("c"), (true, "1-1".to_owned(), false, true, [false, true]));
+    assert_eq!(with_old("a"), (true, "--1".to_owned(), true, true, [true, true]));
+    assert_eq!(with_old("none"), (true, "1-1".to_owned(), false, false, [false, false]));
+}
+
+const EGRESSES: [(&str, Balance); 3] =
+    [("first", Balance::First), ("spread", Balance::Spread), ("zone", Balance::Zone)];
+
+/// What the leader is told, and what the agents have of its orders.
+#[derive(Default)]
+struct World {
+    pods: BTreeMap<IpAddr, PodAddress>,
+    sources: Sources,
+    zones: HashMap<Name, Name>,
+    agents: BTreeMap<&'static str, BTreeMap<String, v1::PodRoute>>,
+}
+
+impl World {
+    fn tell(&self, routes: &mut Routes) {
+        routes.set_balances(EGRESSES.map(|(name, balance)| (name.into(), balance)).into(), self.zones.clone());
+        routes.set_sources(self.sources.clone());
+    }
+
+    /// Returns how many routes a Node got that it had already.
+    fn deliver(&mut self, routes: &mut Routes) -> usize {
+        let mut repeated = 0;
+        for node in NODES {
+            let (order, has) = (order(routes, node), self.agents.entry(node).or_default());
+            has.retain(|address, _| !order.all_routes && !order.ended_routes.contains(address));
+            for route in order.routes {
+                repeated += usize::from(has.insert(route.address.clone(), route.clone()) == Some(route));
+            }
+        }
+        repeated
+    }
+
+    /// The source and the port block of each Pod and Egress, as the Pod's Node has them.
+    fn used(&self) -> BTreeMap<(IpAddr, Name), (IpAddr, u32)> {
+        let routes = self.pods.iter().map(|(address, pod)| (*address, &self.agents[&*pod.node][&address.to_string()]));
+        let all = routes.flat_map(|(address, route)| {
+            sources_of(route).map(move |(egress, source, block)| ((address, egress), (source, block)))
+        });
+        all.collect()
+    }
+
+    /// The sources that a Pod may have now, by the manual's words.
+    fn allowed(&self, node: &Name, egress: &Name, before: Option<IpAddr>) -> Vec<&Exit> {
+        let all: Vec<&Exit> = self.sources.get(egress).into_iter().flatten().collect();
+        let zone = self.zones.get(node).filter(|_| &**egress == "zone");
+        let near: Vec<&Exit> =
+            all.iter().copied().filter(|it| zone.is_some() && self.zones.get(&it.node) == zone).collect();
+        match all.iter().copied().find(|it| Some(it.address) == before) {
+            _ if &**egress == "first" => all.into_iter().take(1).collect(),
+            Some(own) if near.contains(&own) || !near.iter().any(|it| it.realised) => vec![own],
+            _ if near.is_empty() => all,
+            _ => near,
+        }
+    }
+
+    fn check(&self, before: &BTreeMap<(IpAddr, Name), (IpAddr, u32)>) {
+        let (used, mut count) = (self.used(), 0);
+        for (address, pod) in &self.pods {
+            let mut nodes = BTreeSet::from([&*pod.node]);
+            for egress in pod.by_destination.iter().filter_map(|(it, _)| it.as_ref()).chain(&pod.egress) {
+                let key = (*address, egress.clone());
+                let (then, now) = (before.get(&key), used.get(&key));
+                let allowed = self.allowed(&pod.node, egress, then.map(|it| it.0));
+                let exit = allowed.iter().find(|it| Some(it.address) == now.map(|it| it.0));
+                assert!(exit.is_some() || (allowed.is_empty() && now.is_none()), "{key:?}: {now:?} of {allowed:?}");
+                assert!(then == now || then.map(|it| it.0) != now.map(|it| it.0), "{key:?} has another block");
+                nodes.extend(exit.map(|it| &*it.node));
+            }
+            let route = &self.agents[&*pod.node][&address.to_string()];
+            assert!(nodes.iter().all(|node| self.agents[*node].get(&route.address) == Some(route)), "{route:?}");
+            count += nodes.len();
+        }
+        assert_eq!(self.agents.values().map(BTreeMap::len).sum::<usize>(), count, "no other Node has a route");
+        assert_eq!(used.values().filter(|it| it.1 != 0).collect::<BTreeSet<_>>().len(), used.len());
+    }
+
+    fn elect(&mut self, lists_first: bool) -> Routes {
+        let mut routes = Routes::default();
+        self.tell(&mut routes);
+        for is_listing in [lists_first, !lists_first] {
+            if is_listing {
+                routes.begin_listing();
+                for (address, pod) in &self.pods {
+                    routes.set_pod(*address, Some(pod.clone()));
+                }
+            } else {
+                for (node, has) in &self.agents {
+                    routes.adopt(&Name::from(*node), has.values().cloned().collect());
+                }
+                let before = self.agents.clone();
+                self.deliver(&mut routes);
+                assert!(before.is_empty() || self.agents == before, "a new leader changes no route");
+            }
+        }
+        routes
+    }
+}
+
+#[test]
+fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows() {
+    for seed in 0..100 {
+        println!("seed {seed}");
+        let (mut random, mut world) = (StdRng::seed_from_u64(seed), World::default());
+        let mut below = |end: u8| random.random_range(0..end);
+        let mut routes = world.elect(true);
+        for _ in 0..100 {
+            let (before, step) = (world.used(), below(10));
+            let (node, at) = (NODES[usize::from(below(4))], below(3));
+            let egress = EGRESSES[usize::from(at)].0;
+            match step {
+                0..4 => {
+                    let scoped = Some(EGRESSES[usize::from(below(3))].0).filter(|it| *it != egress);
+                    let now = Some(pod(node, (below(4) > 0).then_some(egress), scoped)).filter(|_| step > 0);
+                    // With at most eight Pods no port block is halved.
+                    let address = pod_ip(below(8));
+                    routes.set_pod(address, now.clone());
+                    world.pods.remove(&address);
+                    world.pods.extend(now.map(|it| (address, it)));
+                }
+                4..8 => {
+                    let (exits, now) =
+                        (world.sources.entry(egress.into()).or_default(), exit(10 * at + below(3), node));
+                    exits.retain(|it| it.address != now.address);
+                    exits.extend((step > 4).then_some(Exit { realised: step > 5, ..now }));
+                }
+                8 => {
+                    world.zones.remove(node);
+                    world.zones.extend(["x", "y"].get(usize::from(at)).map(|zone| (node.into(), Name::from(*zone))));
+                }
+                _ => routes = world.elect(at == 0),
+            }
+            world.tell(&mut routes);
+            let repeated = world.deliver(&mut routes);
+            assert!(repeated == 0 || !(4..9).contains(&step), "only what has changed is sent");
+            world.check(&before);
+        }
+    }
 }

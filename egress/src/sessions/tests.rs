@@ -2,6 +2,8 @@
 //!
 //! A simulated witness grants every renewal request, because safety must not depend on when it does.
 
+mod idle;
+
 use std::collections::VecDeque;
 
 use holdfast_statemachine::session::Liveness;
@@ -34,6 +36,8 @@ struct Machine {
     received: u64,
     obeyed: u64,
     is_stopping: bool,
+    /// Until when it need not send a heartbeat.
+    idle_until: Option<Instant>,
     /// Whether the present leader listens to its stream.
     is_heard: bool,
     reports: VecDeque<v1::NodeReport>,
@@ -62,11 +66,18 @@ struct World {
     extensions: usize,
     decided: Placements,
     machines: Vec<Machine>,
+    /// See [`Watchlist::sample`].
+    sample: usize,
+    idle_grants: usize,
 }
 
 impl World {
     fn new(has_witnesses: bool) -> World {
-        let (now, names) = (Instant::now(), ["n0", "n1", "n2", "n3", "n0"].map(Name::from));
+        World::of(["n0", "n1", "n2", "n3", "n0"].map(Name::from).into(), has_witnesses)
+    }
+
+    fn of(names: Vec<Name>, has_witnesses: bool) -> World {
+        let now = Instant::now();
         let address = |last| {
             let address = IpAddr::from([192, 0, 2, last]);
             let assignment = v1::Assignment { address: address.to_string(), ..Default::default() };
@@ -75,7 +86,8 @@ impl World {
         let nodes = names.iter().map(|name| (name.clone(), Host { is_ready: true, ..Host::default() })).collect();
         let decided =
             Placements { addresses: (0..4).map(address).collect(), nodes, is_adopted: true, ..Placements::default() };
-        let machines = names.map(|name| Machine { name, is_candidate: has_witnesses, ..Machine::default() }).into();
+        let machines =
+            names.into_iter().map(|name| Machine { name, is_candidate: has_witnesses, ..Machine::default() }).collect();
         let leader = Sessions::new(OPTIONS, [], WitnessSets::new(1, None, now), now);
         World {
             now,
@@ -88,6 +100,8 @@ impl World {
             extensions: 0,
             decided,
             machines,
+            sample: usize::MAX,
+            idle_grants: 0,
         }
     }
 
@@ -106,7 +120,7 @@ impl World {
             let machine = &mut self.machines[at];
             (machine.reports, machine.orders, machine.received, machine.obeyed, machine.is_stopping) =
                 Default::default();
-            machine.is_heard = true;
+            (machine.is_heard, machine.idle_until) = (true, None);
         }
     }
 
@@ -184,6 +198,14 @@ impl World {
         {
             (machine.witnesses, machine.ballot) = (config, None);
         }
+        if order.idle_ms != 0 {
+            assert!(machine.carried.is_empty(), "{} is idle with {:?}", machine.name, machine.carried);
+            self.idle_grants += 1;
+        }
+        if order.lease != 0 || order.report_now {
+            let idle = Duration::from_millis(order.idle_ms.into());
+            machine.idle_until = (!order.report_now).then_some(self.now + idle);
+        }
         machine.received = order.number;
         if order.lease != 0 || machine.obeyed != 0 {
             machine.obeyed = order.number;
@@ -212,11 +234,14 @@ impl World {
         self.leader = Sessions::new(OPTIONS, self.ledger.clone(), witnesses, self.now);
         (self.entry, self.witness_entry) = (None, None);
         self.machines.iter_mut().for_each(|machine| machine.is_heard = false);
+        self.lead();
     }
 
     fn lead(&mut self) -> Vec<AddressState> {
         self.leader.expire(&self.decided, self.now);
         let standings = self.leader.assign(&self.decided);
+        self.leader.watchlist.sample = self.sample;
+        self.leader.watch(&self.decided, &standings, self.now);
         self.entry = self.entry.take().or_else(|| Some(self.leader.propose()).filter(|it| !it.is_empty()));
         for machine in self.machines.iter_mut().filter(|machine| machine.is_heard) {
             machine.is_heard = self.leader.agents.get(&machine.name).is_some_and(Agent::has_stream);
@@ -236,7 +261,9 @@ impl World {
                 if !self.machines[at].is_heard {
                     self.connect(at);
                 }
-                self.beat(at);
+                if self.machines[at].idle_until <= Some(self.now) {
+                    self.beat(at);
+                }
                 self.deliver(at);
                 self.commit();
                 self.lead();
@@ -256,9 +283,12 @@ impl World {
 
 #[test]
 fn no_two_nodes_ever_answer_for_one_address_and_in_the_end_one_does() {
-    let mut extensions = 0;
+    let (mut extensions, mut idle_grants) = (0, 0);
     for seed in 0..60 {
         let (mut random, mut world) = (StdRng::seed_from_u64(seed), World::new(seed % 4 != 0));
+        if seed % 3 == 0 {
+            world.sample = 0;
+        }
         (0..4).for_each(|at| world.place(at, at));
         // A stalled machine does not reach the leader, but may reach the witnesses. In an outage all are stalled.
         let mut stalled = [false; 5];
@@ -293,7 +323,9 @@ fn no_two_nodes_ever_answer_for_one_address_and_in_the_end_one_does() {
         let standings = world.run(0..4, 80);
         assert!(standings.iter().all(|it| matches!(it, AddressState::Carried(_))), "seed {seed}: {standings:?}");
         extensions += world.extensions;
+        idle_grants += world.idle_grants;
     }
+    assert!(idle_grants > 20, "only {idle_grants} grants made an agent idle");
     assert!(extensions > 1_000, "only {extensions} leases were renewed by witnesses");
 }
 

@@ -1,0 +1,109 @@
+//! Chooses which of an Egress's IPs a Pod leaves from, and gives the Pod a block of that IP's source ports.
+//!
+//! An IP is *available* while a Node is assigned to host it. That includes the time in which it fails over or is
+//! drained: its connections survive that, but not a change of the Pod's IP.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::net::IpAddr;
+
+use holdfast_bridge::gateway::Balance;
+use holdfast_statemachine::Name;
+
+use crate::ports::PortBlocks;
+
+/// The available addresses of each Egress in their order.
+pub type Sources = HashMap<Name, Vec<Exit>>;
+
+/// An Egress address, and the Node by which its traffic leaves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exit {
+    pub address: IpAddr,
+    pub node: Name,
+    /// Whether that Node hosts it already.
+    pub realised: bool,
+}
+
+#[derive(Default)]
+pub struct Balancer {
+    pub sources: Sources,
+    /// Those other than the default.
+    pub balances: HashMap<Name, Balance>,
+    /// By Node.
+    pub zones: HashMap<Name, Name>,
+    /// By Egress address. Static Egresses that share an address thus share its ports.
+    users: HashMap<IpAddr, Users>,
+}
+
+#[derive(Default)]
+struct Users {
+    count: usize,
+    blocks: PortBlocks,
+}
+
+/// A Pod IP that needs an address of an Egress.
+#[derive(Clone, Copy)]
+pub struct Demand<'a> {
+    pub egress: &'a Name,
+    pub pod: IpAddr,
+    pub node: &'a Name,
+    /// The address that it has had so far.
+    pub source: Option<IpAddr>,
+    /// Whether it gives that up for an address with fewer Pods.
+    pub may_move: bool,
+}
+
+impl Balancer {
+    pub fn exits(&self, egress: &Name) -> &[Exit] {
+        self.sources.get(egress).map_or(&[][..], Vec::as_slice)
+    }
+
+    pub fn balance(&self, egress: &Name) -> Balance {
+        self.balances.get(egress).copied().unwrap_or_default()
+    }
+
+    /// `None` if no address of the Pod's family is available.
+    pub fn choose(&self, Demand { egress, pod, node, source, may_move }: Demand) -> Option<&Exit> {
+        let exits = || self.exits(egress).iter().filter(move |it| it.address.is_ipv4() == pod.is_ipv4());
+        let zone = match self.balance(egress) {
+            Balance::First => return exits().next(),
+            Balance::Spread => None,
+            Balance::Zone => self.zones.get(node),
+        };
+        let is_near = |exit: &Exit| zone.is_none() || self.zones.get(&exit.node) == zone;
+        let load = |exit: &Exit| self.users.get(&exit.address).map_or(0, |it| it.count);
+        // An address that no Node hosts yet has few Pods, and would otherwise get all new ones.
+        let best = exits().min_by_key(|it| (!is_near(it), !it.realised, load(it)))?;
+        let Some(own) = exits().find(|it| Some(it.address) == source) else { return Some(best) };
+        // A Pod does not return to its zone before traffic passes there.
+        let returns = !is_near(own) && is_near(best) && best.realised;
+        let evens = may_move && is_near(own) == is_near(best) && load(own) > load(best) + 1;
+        Some(if returns || evens { best } else { own })
+    }
+
+    /// Counts a Pod as a user of an address, and gives it the block that it had before if that is free, or else
+    /// another. Returns the Pod that has lost half of its block for that.
+    pub fn join(&mut self, source: IpAddr, pod: IpAddr, former_block: u32) -> Option<IpAddr> {
+        let Users { count, blocks } = self.users.entry(source).or_default();
+        *count += 1;
+        if blocks.claim(pod, former_block) { None } else { blocks.take(pod) }
+    }
+
+    pub fn leave(&mut self, source: IpAddr, pod: IpAddr) {
+        let Entry::Occupied(mut users) = self.users.entry(source) else { return };
+        users.get_mut().count -= 1;
+        users.get_mut().blocks.release(pod);
+        if users.get().count == 0 {
+            users.remove();
+        }
+    }
+
+    /// 0 if the Pod has none.
+    pub fn block(&self, source: IpAddr, pod: IpAddr) -> u32 {
+        self.users.get(&source).and_then(|it| it.blocks.of(pod)).unwrap_or(0)
+    }
+
+    pub fn forget_pods(&mut self) {
+        self.users.clear();
+    }
+}

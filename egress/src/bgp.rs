@@ -1,0 +1,170 @@
+//! The leader's side of BGP: it sends each agent the configuration of its speaker, and shows the speakers' sessions.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fmt::Write;
+use std::sync::Arc;
+
+use holdfast_api::v1;
+use holdfast_bridge::gateway::{BgpPeer, SpeakerConfig};
+use holdfast_statemachine::Name;
+
+use crate::placements::Placements;
+use crate::status::Gateway;
+
+const ESTABLISHED: &str = "Established";
+
+/// The BGP state of one Raft term.
+pub struct Bgp {
+    gateway: Arc<Gateway>,
+    /// The Nodes whose stream has had their present configuration.
+    sent: HashSet<Name>,
+    /// The sessions of each Node that has some.
+    peers: HashMap<Name, Vec<v1::BgpPeerStatus>>,
+    /// The pools that each Node has last reported as routed, and for each pool the number of these Nodes.
+    routed: HashMap<Name, Vec<String>>,
+    routed_counts: BTreeMap<Name, usize>,
+}
+
+impl Bgp {
+    pub fn new(gateway: Arc<Gateway>) -> Bgp {
+        let (sent, peers, routed, routed_counts) = Default::default();
+        Bgp { gateway, sent, peers, routed, routed_counts }
+    }
+
+    /// The Nodes whose configuration has changed since the last call.
+    pub fn take_changed_nodes(&mut self) -> BTreeSet<Name> {
+        let changed = self.gateway.view.take_changed_speakers();
+        for node in &changed {
+            self.forget_sent(node);
+        }
+        changed
+    }
+
+    /// A Node's configuration, if it is known and its stream has not had it.
+    pub fn unsent(&self, node: &Name) -> Option<v1::BgpConfig> {
+        if self.sent.contains(node) { None } else { self.gateway.view.speaker(node).map(message) }
+    }
+
+    pub fn note_sent(&mut self, node: &Name) {
+        self.sent.insert(node.clone());
+    }
+
+    pub fn forget_sent(&mut self, node: &Name) {
+        self.sent.remove(node);
+    }
+
+    /// Takes the sessions out of a report, because a router that flaps is no reason to assign all addresses again.
+    /// Returns whether the Node's routed pools have changed.
+    pub fn hear(&mut self, node: &Name, health: &mut v1::NodeHealth) -> bool {
+        if health.bgp_peers.is_empty() {
+            self.peers.remove(node);
+        } else {
+            self.peers.insert(node.clone(), std::mem::take(&mut health.bgp_peers));
+        }
+        let is_news = self.routed.get(node).map_or(!health.routed_pools.is_empty(), |it| *it != health.routed_pools);
+        if is_news {
+            self.put_routed(node, health.routed_pools.clone());
+        }
+        is_news
+    }
+
+    fn put_routed(&mut self, node: &Name, pools: Vec<String>) {
+        for pool in self.routed.remove(node).into_iter().flatten() {
+            self.routed_counts.entry(pool.into()).and_modify(|count| *count -= 1);
+        }
+        for pool in &pools {
+            *self.routed_counts.entry(pool.as_str().into()).or_default() += 1;
+        }
+        self.routed_counts.retain(|_, count| *count > 0);
+        if !pools.is_empty() {
+            self.routed.insert(node.clone(), pools);
+        }
+    }
+
+    /// The pools that are routed on some Node. That of a lost Node still counts: it has not become a part of a subnet.
+    pub fn routed_pools(&self) -> impl Iterator<Item = &Name> {
+        self.routed_counts.keys()
+    }
+
+    /// Forgets the sessions of lost agents, and updates the metrics. Returns whether the routed pools may have changed.
+    pub fn review(&mut self, decided: &Placements, is_reporting: impl Fn(&Name) -> bool) -> bool {
+        self.peers.retain(|node, _| is_reporting(node));
+        let count =
+            |is_up: bool| self.peers.values().flatten().map(|it| i64::from(is_established(it) == is_up)).sum::<i64>();
+        self.gateway.count_bgp_peers(count(true), count(false));
+        // The report of a deleted Node counts until there is a better one.
+        let is_deleted = |node: &&Name| !is_reporting(node) && !decided.nodes.contains_key(*node);
+        let deleted: Vec<Name> = self.routed.keys().filter(is_deleted).cloned().collect();
+        if deleted.is_empty() || !decided.nodes.keys().any(is_reporting) {
+            return false;
+        }
+        for node in &deleted {
+            self.put_routed(node, Vec::new());
+        }
+        true
+    }
+
+    /// Adds each Node's policy and sessions, and a warning for each session that is down.
+    pub fn describe(&self, sessions: &mut [v1::NodeSession]) {
+        for session in sessions {
+            if let Some(SpeakerConfig::On { policy, .. }) = self.gateway.view.speaker(&session.node) {
+                session.bgp_policy = policy.to_string();
+            }
+            session.bgp_peers = self.peers.get(session.node.as_str()).cloned().unwrap_or_default();
+            session.warnings.extend(session.bgp_peers.iter().filter(|it| !is_established(it)).map(why_down));
+        }
+    }
+
+    /// Adds to each path that leaves from a routed IP how that IP is advertised.
+    pub fn explain(&self, mut pod: v1::PodEgress, decided: &Placements) -> v1::PodEgress {
+        for path in &mut pod.paths {
+            let node = path.egress_node.as_str();
+            let Some(item) = decided.addresses.iter().find(|it| it.assignment.address == path.source) else { continue };
+            let mut routed = self.routed.get(node).into_iter().flatten();
+            if !routed.any(|pool| item.pool.as_deref() == Some(pool.as_str())) {
+                continue;
+            }
+            let Some(peers) = self.peers.get(node) else {
+                path.verdict.push_str(" The IP is routed: the Node's own routing daemon must advertise it.");
+                continue;
+            };
+            let has_family = |it: &v1::BgpPeerStatus| if item.address.is_ipv4() { it.ipv4 } else { it.ipv6 };
+            let (up, all) = (peers.iter().filter(|it| is_established(it) && has_family(it)).count(), peers.len());
+            _ = write!(path.verdict, " The IP is routed: {up} of the Node's {all} BGP sessions can advertise it.");
+        }
+        pod
+    }
+}
+
+/// A replica that does not lead knows of no sessions.
+impl Drop for Bgp {
+    fn drop(&mut self) {
+        self.gateway.count_bgp_peers(0, 0);
+    }
+}
+
+fn is_established(peer: &v1::BgpPeerStatus) -> bool {
+    peer.state == ESTABLISHED
+}
+
+fn why_down(peer: &v1::BgpPeerStatus) -> String {
+    let v1::BgpPeerStatus { address, asn, state, error, .. } = peer;
+    let colon = if error.is_empty() { "" } else { ": " };
+    format!("BGP peer {address} (AS {asn}) is in state {state}{colon}{error}")
+}
+
+fn message(config: SpeakerConfig) -> v1::BgpConfig {
+    let SpeakerConfig::On { policy, local_asn, router_id, peers } = config else { return v1::BgpConfig::default() };
+    let peer = |it: BgpPeer| v1::bgp_config::Peer {
+        address: it.address.to_string(),
+        port: it.port,
+        asn: it.asn,
+        password: it.password.map(|password| password.expose().to_vec()).unwrap_or_default(),
+        ttl: it.ttl,
+    };
+    let peers = peers.into_iter().map(peer).collect();
+    v1::BgpConfig { policy: policy.to_string(), local_asn, router_id: router_id.to_string(), peers }
+}

@@ -1,0 +1,130 @@
+//! Tests of what the leader makes of the agents' BGP reports.
+
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::command::Selector;
+use holdfast_statemachine::session::Liveness;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::registry::Registry;
+
+use super::*;
+use crate::exclusions;
+use crate::features::{Feature, Needs};
+use crate::health::Health;
+use crate::lease::{Agent, Identity};
+use crate::options::GatewayOptions;
+use crate::placements::{Host, Item, Place, Pool};
+use crate::sessions::AddressState;
+
+const LEASE: Duration = Duration::from_secs(3);
+const OPTIONS: GatewayOptions = GatewayOptions {
+    liveness: Liveness::Session,
+    lease: LEASE,
+    restart_lease: LEASE,
+    election: LEASE,
+    vanish_share: 50,
+};
+
+/// The Nodes `new` and `old`, and the pool `routed` with one address that has no Node.
+fn placements() -> Placements {
+    let item = Item {
+        egress: "web".into(),
+        address: Ipv4Addr::new(192, 0, 2, 1).into(),
+        pool: Some("routed".into()),
+        place: Place::Nowhere,
+        assignment: v1::Assignment { address: "192.0.2.1".to_owned(), ..v1::Assignment::default() },
+        at: 0,
+    };
+    let pool = Pool { name: "routed".into(), selector: Selector::default(), message: v1::topology::Pool::default() };
+    let nodes = ["new", "old"].map(|name| (Name::from(name), Host::default())).into();
+    Placements { addresses: vec![item], nodes, pools: vec![pool], ..Placements::default() }
+}
+
+/// The Node `new` has reported one session that is up and one that is down.
+fn heard(gateway: Arc<Gateway>) -> Bgp {
+    let peer = |address: &str, state: &str, error: &str| v1::BgpPeerStatus {
+        address: address.to_owned(),
+        asn: 65_000,
+        state: state.to_owned(),
+        error: error.to_owned(),
+        ipv4: error.is_empty(),
+        ..v1::BgpPeerStatus::default()
+    };
+    let bgp_peers = vec![peer("10.0.0.1", "Established", ""), peer("10.0.0.2", "Connect", "refused")];
+    let health = v1::NodeHealth { routed_pools: vec!["routed".to_owned()], bgp_peers, ..v1::NodeHealth::default() };
+    let mut bgp = Bgp::new(gateway);
+    assert!(bgp.hear(&"new".into(), &mut health.clone()));
+    assert!(!bgp.hear(&"new".into(), &mut health.clone()));
+    bgp
+}
+
+fn session(node: &str) -> v1::NodeSession {
+    v1::NodeSession { node: node.to_owned(), ..v1::NodeSession::default() }
+}
+
+#[test]
+fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
+    let (gateway, mut registry) = (Arc::new(Gateway::new(OPTIONS)), Registry::default());
+    gateway.register(&mut registry);
+    let expect_count = |count: u8| {
+        let mut text = String::new();
+        encode(&mut text, &registry).expect("is written");
+        for state in ["established", "down"] {
+            assert!(text.contains(&format!("gateway_bgp_peers{{state=\"{state}\"}} {count}\n")), "{text}");
+        }
+    };
+    let (mut bgp, decided) = (heard(gateway.clone()), placements());
+    bgp.review(&decided, |_| true);
+    expect_count(1);
+    let mut sessions = [session("new"), session("old")];
+    bgp.describe(&mut sessions);
+    assert_eq!(sessions[0].warnings, ["BGP peer 10.0.0.2 (AS 65000) is in state Connect: refused"]);
+    assert_eq!([sessions[0].bgp_peers.len(), sessions[1].bgp_peers.len()], [2, 0]);
+    let (source, egress_node) = ("192.0.2.1".to_owned(), "new".to_owned());
+    let paths = vec![v1::EgressPath { source, egress_node, ..v1::EgressPath::default() }];
+    let explained = bgp.explain(v1::PodEgress { paths, ..v1::PodEgress::default() }, &decided);
+    assert!(explained.paths[0].verdict.contains("1 of the Node's 2 BGP sessions"), "{explained:?}");
+    drop(bgp);
+    expect_count(0);
+    heard(gateway).review(&decided, |_| false);
+    expect_count(0);
+}
+
+#[test]
+fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
+    let (mut bgp, mut decided, now) = (heard(Arc::new(Gateway::new(OPTIONS))), placements(), Instant::now());
+    let needs = |bgp: &Bgp| bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps)).collect::<Needs>();
+    // The only newer agent is lost, and its Node is deleted.
+    decided.nodes.remove("new");
+    assert!(!bgp.review(&decided, |_| false));
+    let mut old = Agent::new(None, now);
+    old.open(Identity::default());
+    old.hear(v1::NodeReport { lease: 1, ..v1::NodeReport::default() }, &OPTIONS, false, now);
+    let mut agents = BTreeMap::from([(Name::from("old"), old)]);
+    let rows = exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now);
+    assert_eq!(rows, [(Name::from("old"), BTreeSet::from([Name::from("routed")]))]);
+
+    let (mut states, mut sessions) = ([AddressState::Unplaced], [session("old")]);
+    needs(&bgp).explain(&decided, &agents, &mut states);
+    needs(&bgp).describe(&decided, &agents, &mut sessions);
+    let why = "no Node is eligible: pool routed needs routed IPs (BGP), and the agent is too old for that on old";
+    assert_eq!(states, [AddressState::Blocked(why.to_owned())]);
+    assert!(sessions[0].warnings[0].ends_with("pool routed: its agent is too old for routed IPs (BGP)"));
+
+    // The exclusion outlasts the agent's stream, and ends when the pool is routed nowhere.
+    decided.exclusions.extend(rows);
+    agents.values_mut().for_each(Agent::close);
+    assert!(exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now).is_empty());
+    assert!(bgp.hear(&"new".into(), &mut v1::NodeHealth::default()));
+    let rows = exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now);
+    assert_eq!(rows, [(Name::from("old"), BTreeSet::new())]);
+}
+
+#[test]
+fn an_order_does_not_print_its_passwords() {
+    let peer = v1::bgp_config::Peer { asn: 65_000, password: vec![201; 3], ..Default::default() };
+    let bgp = Some(v1::BgpConfig { peers: vec![peer], ..message(SpeakerConfig::Off) });
+    let printed = format!("{:?}", v1::NodeOrder { bgp, ..v1::NodeOrder::default() });
+    assert!(printed.contains("65000") && !printed.contains("201"), "{printed}");
+}

@@ -1,0 +1,115 @@
+//! The pools that an agent of an earlier release cannot serve, because they need a feature that it lacks.
+//!
+//! Such an agent ignores the fields that it does not know, and reports no fault. So the leader excludes its Node from
+//! these pools, even if no other Node is left, and says why.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use holdfast_api::v1;
+use holdfast_statemachine::Name;
+
+use crate::lease::Agent;
+use crate::placements::{Place, Placements, Pool};
+use crate::sessions::AddressState;
+
+/// The most Nodes that a status names.
+const NAMED_MAX: usize = 3;
+
+/// What agents of the earlier release lack.
+#[derive(Clone, Copy, Debug)]
+pub enum Feature {
+    RoutedIps,
+    /// An Egress with destinations or a balance.
+    Steering,
+}
+
+impl fmt::Display for Feature {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Feature::RoutedIps => "routed IPs (BGP)",
+            Feature::Steering => "Egress destinations or balancing",
+        })
+    }
+}
+
+/// For each ExternalIPPool that needs such features, one of them.
+pub struct Needs(BTreeMap<Name, Feature>);
+
+impl FromIterator<(Name, Feature)> for Needs {
+    fn from_iter<T: IntoIterator<Item = (Name, Feature)>>(pools: T) -> Needs {
+        Needs(pools.into_iter().collect())
+    }
+}
+
+impl Needs {
+    /// The Nodes to exclude from a pool. Only newer agents report their Node's health.
+    pub fn barred<'a>(
+        &self,
+        pool: &Pool,
+        decided: &'a Placements,
+        agents: &BTreeMap<Name, Agent>,
+        has_health: impl Fn(&Name) -> bool,
+    ) -> BTreeSet<&'a Name> {
+        if !self.0.contains_key(&pool.name) {
+            return BTreeSet::new();
+        }
+        let is_barred = |node: &Name| {
+            // Between two streams the agent's release is unknown, so an exclusion lasts until a newer agent reports.
+            let stays = || !has_health(node) && decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
+            agents.get(node).is_some_and(Agent::is_of_earlier_release) || stays()
+        };
+        let barred = decided.nodes.iter().filter(|(node, host)| is_barred(node) && pool.selector.matches(&host.labels));
+        barred.map(|(node, _)| node).collect()
+    }
+
+    /// Names the old agents in the state of each address that has no Node, or is stuck on one of theirs.
+    pub fn explain(&self, decided: &Placements, agents: &BTreeMap<Name, Agent>, states: &mut [AddressState]) {
+        for (pool, feature, nodes) in self.old_agents(decided, agents) {
+            let mut named: Vec<String> = nodes.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+            named.extend((nodes.len() > NAMED_MAX).then(|| format!("and {} more", nodes.len() - NAMED_MAX)));
+            let why = format!("pool {pool} needs {feature}, and the agent is too old for that on {}", named.join(", "));
+            let items = decided.addresses.iter().zip(&mut *states).filter(|(it, _)| it.pool.as_ref() == Some(pool));
+            for (item, state) in items {
+                let text = match (&item.place, &*state) {
+                    (_, AddressState::Unplaced) => format!("no Node is eligible: {why}"),
+                    (Place::On(node), AddressState::Blocked(cause)) if nodes.contains(node) => {
+                        format!("{cause}; {why}")
+                    }
+                    _ => continue,
+                };
+                *state = AddressState::Blocked(text);
+            }
+        }
+    }
+
+    /// Adds a warning to the session of each old agent.
+    pub fn describe(&self, decided: &Placements, agents: &BTreeMap<Name, Agent>, sessions: &mut [v1::NodeSession]) {
+        for (pool, feature, nodes) in self.old_agents(decided, agents) {
+            for session in sessions.iter_mut().filter(|it| nodes.contains(&Name::from(it.node.as_str()))) {
+                let warning = format!("cannot host Egress IPs of pool {pool}: its agent is too old for {feature}");
+                session.warnings.push(warning);
+            }
+        }
+    }
+
+    /// Each pool that needs a feature and selects Nodes whose agent is known to lack it, with these Nodes.
+    fn old_agents<'a>(
+        &self,
+        decided: &'a Placements,
+        agents: &'a BTreeMap<Name, Agent>,
+    ) -> Vec<(&'a Name, Feature, BTreeSet<&'a Name>)> {
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+        let old: Vec<&Name> =
+            agents.iter().filter(|(_, it)| it.is_of_earlier_release()).map(|(node, _)| node).collect();
+        let of_pool = |pool: &'a Pool| {
+            let feature = *self.0.get(&pool.name)?;
+            let is_selected = |node: &Name| decided.nodes.get(node).is_some_and(|it| pool.selector.matches(&it.labels));
+            let nodes: BTreeSet<&Name> = old.iter().copied().filter(|node| is_selected(node)).collect();
+            (!nodes.is_empty()).then_some((&pool.name, feature, nodes))
+        };
+        decided.pools.iter().filter_map(of_pool).collect()
+    }
+}

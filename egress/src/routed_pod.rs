@@ -1,0 +1,111 @@
+//! One Pod IP with its way out for each of its Egresses, and its form in the agents' protocol.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use holdfast_bridge::gateway::PodAddress;
+use holdfast_statemachine::Name;
+
+use crate::balancer::{Balancer, Exit};
+
+pub struct RoutedPod {
+    pub selection: PodAddress,
+    /// One for each Egress of the selection, by name.
+    pub legs: Vec<Leg>,
+}
+
+/// How the Pod's traffic leaves by one Egress.
+#[derive(Clone, PartialEq)]
+pub struct Leg {
+    pub egress: Name,
+    /// The address for which the Pod is counted. It stays while the Egress has no other one available.
+    pub source: Option<IpAddr>,
+    /// Where the traffic goes. Without it the traffic is dropped.
+    pub exit: Option<Exit>,
+    /// The Node whose agent would ignore the Pod's destinations, and so send from a wrong source.
+    pub too_old: Option<Name>,
+}
+
+impl RoutedPod {
+    /// It keeps those of the `former` legs whose Egress it still has.
+    pub fn new(selection: PodAddress, former: &[Leg]) -> RoutedPod {
+        let others = selection.by_destination.iter().filter_map(|(egress, _)| egress.as_ref());
+        let egresses: BTreeSet<&Name> = others.chain(&selection.egress).collect();
+        let new = |egress: &Name| Leg { egress: egress.clone(), source: None, exit: None, too_old: None };
+        let legs = egresses.into_iter().map(|it| find(former, it).cloned().unwrap_or_else(|| new(it))).collect();
+        RoutedPod { selection, legs }
+    }
+
+    pub fn leg(&self, egress: &Name) -> Option<&Leg> {
+        find(&self.legs, egress)
+    }
+
+    /// The addresses for which it is counted.
+    pub fn sources(&self) -> BTreeSet<IpAddr> {
+        self.legs.iter().filter_map(|it| it.source).collect()
+    }
+
+    /// The Nodes that need its route: its own, and its Egress Nodes.
+    pub fn nodes(&self) -> impl Iterator<Item = &Name> {
+        self.legs.iter().filter_map(|it| Some(&it.exit.as_ref()?.node)).chain([&self.selection.node])
+    }
+
+    pub fn route(&self, address: IpAddr, balancer: &Balancer) -> v1::PodRoute {
+        let way = |egress: Option<&Name>| {
+            let mut way = v1::DestinationRoute::default();
+            way.egress.extend(egress.map(Name::as_str));
+            if let Some(exit) = egress.and_then(|it| self.leg(it)?.exit.as_ref()) {
+                (way.source, way.egress_node) = (exit.address.to_string(), exit.node.to_string());
+                (way.realised, way.port_block) = (exit.realised, balancer.block(exit.address, address));
+            }
+            way
+        };
+        let by_destination = self.selection.by_destination.iter().map(|(egress, cidrs)| v1::DestinationRoute {
+            destinations: cidrs.iter().map(ToString::to_string).collect(),
+            ..way(egress.as_ref())
+        });
+        let v1::DestinationRoute { egress, source, egress_node, realised, port_block, .. } =
+            way(self.selection.egress.as_ref());
+        v1::PodRoute {
+            address: address.to_string(),
+            pod_uid: self.selection.uid.to_string(),
+            node: self.selection.node.to_string(),
+            // An old agent drops all traffic of a Pod that is selected and has no source.
+            selected: !egress.is_empty()
+                || self.legs.iter().any(|it| it.too_old.as_ref() == Some(&self.selection.node)),
+            source,
+            egress_node,
+            realised,
+            egress,
+            port_block,
+            by_destination: by_destination.collect(),
+        }
+    }
+}
+
+fn find<'a>(legs: &'a [Leg], egress: &Name) -> Option<&'a Leg> {
+    legs.binary_search_by(|it| it.egress.cmp(egress)).ok().map(|at| &legs[at])
+}
+
+/// The selection from which an earlier leader has made a route.
+pub fn selection_of(route: &v1::PodRoute) -> PodAddress {
+    let name = |egress: &str| (!egress.is_empty()).then(|| Name::from(egress));
+    let by_destination = route
+        .by_destination
+        .iter()
+        .map(|it| (name(&it.egress), it.destinations.iter().filter_map(|cidr| cidr.parse().ok()).collect()));
+    PodAddress {
+        node: route.node.as_str().into(),
+        uid: route.pod_uid.as_str().into(),
+        egress: name(&route.egress),
+        by_destination: by_destination.collect(),
+    }
+}
+
+/// Each Egress of a route that has a source, with that source and the port block.
+pub fn sources_of(route: &v1::PodRoute) -> impl Iterator<Item = (Name, IpAddr, u32)> {
+    let others = route.by_destination.iter().map(|it| (&it.egress, &it.source, it.port_block));
+    let all = others.chain([(&route.egress, &route.source, route.port_block)]);
+    all.filter_map(|(egress, source, block)| Some((egress.as_str().into(), source.parse().ok()?, block)))
+}
