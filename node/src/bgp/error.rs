@@ -1,0 +1,70 @@
+//! Why a BGP session has ended or did not begin. Users read these texts in `holdfast node list`.
+
+use std::io;
+
+use netgauze_bgp_pkt::notification::{
+    BgpNotificationMessage, FiniteStateMachineError, HoldTimerExpiredError, MessageHeaderError, OpenMessageError,
+};
+use netgauze_bgp_pkt::wire::deserializer::BgpMessageParsingError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{field} is {value}, but must be {allowed}")]
+    Invalid { field: &'static str, value: String, allowed: &'static str },
+    #[error("cannot set the TCP MD5 password, which needs a kernel with CONFIG_TCP_MD5SIG: {0}")]
+    Md5(nix::Error),
+    /// TCP MD5 drops a segment with a wrong or missing signature in silence, so the causes look alike.
+    #[error("no answer to the connection attempt: the router is unreachable, or its TCP MD5 password differs")]
+    NoAnswer,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the router closed the connection")]
+    Closed,
+    #[error("the hold timer expired")]
+    HoldTimer,
+    #[error("the router sent a NOTIFICATION: {0}")]
+    Notified(String),
+    #[error("the router has ASN {found}, but the BGPPolicy says {expected}")]
+    PeerAsn { found: u32, expected: u32 },
+    #[error("the router asks for a hold time of 0, with which it would keep the routes of a failed Node")]
+    NoHoldTime,
+    #[error("the router refuses the speaker's hold time of 3 s: lower the router's minimum hold time")]
+    HoldTimeRefused,
+    #[error("the router has not enabled {0} unicast for this session")]
+    Family(&'static str),
+    #[error("the router sent a message of {0} bytes, but BGP allows 19 to 4096")]
+    Length(u16),
+    #[error("the router sent a malformed message: {0}")]
+    Malformed(#[from] BgpMessageParsingError),
+    #[error("the router sent a message out of order")]
+    OutOfOrder,
+}
+
+impl Error {
+    /// The NOTIFICATION that the router is owed.
+    pub fn notification(&self) -> Option<BgpNotificationMessage> {
+        use BgpNotificationMessage as Notification;
+        let value = Box::default();
+        Some(match self {
+            Error::HoldTimer => {
+                Notification::HoldTimerExpiredError(HoldTimerExpiredError::Unspecific { sub_code: 0, value })
+            }
+            Error::PeerAsn { .. } => Notification::OpenMessageError(OpenMessageError::BadPeerAs { value }),
+            Error::NoHoldTime => Notification::OpenMessageError(OpenMessageError::UnacceptableHoldTime { value }),
+            Error::Family(_) => Notification::OpenMessageError(OpenMessageError::UnsupportedCapability { value }),
+            Error::Length(length) => {
+                let value = length.to_be_bytes().into();
+                Notification::MessageHeaderError(MessageHeaderError::BadMessageLength { value })
+            }
+            Error::Malformed(error) => error.clone().into(),
+            Error::OutOfOrder => Notification::FiniteStateMachineError(FiniteStateMachineError::Unspecific { value }),
+            Error::Invalid { .. }
+            | Error::Md5(_)
+            | Error::NoAnswer
+            | Error::Io(_)
+            | Error::Closed
+            | Error::HoldTimeRefused
+            | Error::Notified(_) => return None,
+        })
+    }
+}

@@ -1,0 +1,38 @@
+//! A BGP speaker that announces egress IPs as host routes. It learns no routes, and accepts no connections.
+//!
+//! | module | does |
+//! |---|---|
+//! | `error` | says why a session has ended |
+//! | `peering` | validates the configuration of one session |
+//! | `socket` | connects, with TCP MD5 |
+//! | `messages` | builds and reads messages |
+//! | `session` | runs one TCP connection |
+//! | `status` | keeps the state of each peer |
+//! | `peer` | reconnects, and ends the last session |
+//! | `speaker` | runs all peers on one thread |
+//!
+//! # Stale routes
+//!
+//! With graceful restart (RFC 4724), a router keeps the routes of a closed connection for the restart time of its OPEN.
+//! It cannot tell an upgrade from a crash, because the kernel closes the connection either way. So the usual restart
+//! time is as short as the hold time, and only a planned restart opens one last session with a longer one.
+//!
+//! | the agent | the router drops its routes |
+//! |---|---|
+//! | hangs, or loses power or its link | after the hold time, because RFC 8538 is not offered |
+//! | crashes | after the usual restart time |
+//! | stops for good | at once, on its NOTIFICATION |
+//! | stops for a restart | after the longer restart time, unless its successor announces them again |
+
+mod error;
+mod messages;
+mod peer;
+mod peering;
+mod session;
+mod socket;
+mod speaker;
+mod status;
+#[cfg(test)]
+mod tests;
+
+pub use speaker::Speaker;

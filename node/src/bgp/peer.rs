@@ -1,0 +1,209 @@
+//! One BGP peer: keeps a session to it up, and ends the last one as the agent's exit needs.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_api::v1::bgp_config::Peer;
+use holdfast_api::v1::{BgpConfig, BgpPeerStatus};
+use netgauze_bgp_pkt::notification::{BgpNotificationMessage, CeaseError};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::error::Error;
+use super::messages::{self, HOLD_TIME};
+use super::peering::Peering;
+use super::session::{BgpSession, Routes};
+use super::status::{PeerKey, State, Statuses};
+
+/// The restart time of all sessions but the last, so a crash leaves routes no longer than a power cut does.
+const RESTART_TIME: Duration = HOLD_TIME;
+/// A router refuses connections for a moment after a session has ended.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// How long the last session stays up. BGP acknowledges nothing, and a router that sees the close before it has
+/// processed the End-of-RIB drops the routes.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// What the speaker's callers have asked for.
+#[derive(Default)]
+pub struct Desired {
+    pub config: BgpConfig,
+    /// `None` until the agent knows its IPs.
+    pub routes: Option<Arc<Routes>>,
+    pub stop: Option<Stop>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Stop {
+    /// The routers drop the routes at once.
+    Withdraw,
+    /// The routers keep the routes this long.
+    Restart(Duration),
+}
+
+impl Desired {
+    pub fn peers(&self) -> &[Peer] {
+        if self.config.policy.is_empty() { &[] } else { &self.config.peers }
+    }
+
+    /// Whether the peer is still wanted with these settings.
+    fn has(&self, config: &BgpConfig, peer: &Peer) -> bool {
+        self.stop.is_none()
+            && (self.config.local_asn, &self.config.router_id) == (config.local_asn, &config.router_id)
+            && self.peers().contains(peer)
+    }
+}
+
+pub fn key(peer: &Peer) -> PeerKey {
+    (peer.address.clone(), peer.port)
+}
+
+/// Runs until the speaker stops, or the peer is removed or changed.
+pub async fn run(config: BgpConfig, peer: Peer, mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
+    let task = Task { config, peer, statuses };
+    match Peering::new(&task.config, &task.peer) {
+        Ok(peering) => task.keep_up(&peering, &mut desired).await,
+        Err(error) => {
+            task.report(State::Idle, &error.to_string());
+            task.unwanted(&mut desired).await;
+        }
+    }
+    task.statuses.set(&key(&task.peer), None);
+}
+
+struct Task {
+    config: BgpConfig,
+    peer: Peer,
+    statuses: Arc<Statuses>,
+}
+
+impl Task {
+    async fn keep_up(&self, peering: &Peering, desired: &mut watch::Receiver<Desired>) {
+        // A new session would stop the router's restart timer, which bounds the routes of the previous agent.
+        self.report(State::Idle, "the agent does not know its egress IPs yet");
+        drop(desired.wait_for(|it| it.routes.is_some() || !it.has(&self.config, &self.peer)).await);
+        let (mut backoff, mut has_restarted, mut last_error) = (BACKOFF_MIN, true, String::new());
+        loop {
+            let open = messages::open(peering, has_restarted, RESTART_TIME);
+            // Each change costs a pass of the data plane and a report, so a peer that keeps failing stays `Idle`.
+            let progress = |state: State| {
+                if last_error.is_empty() {
+                    self.report(state, "");
+                }
+            };
+            let attempt = tokio::select! {
+                biased;
+                () = self.unwanted(desired) => return,
+                attempt = BgpSession::establish(peering, &open, progress) => attempt,
+            };
+            let (error, failed) = match attempt {
+                Ok(mut session) => {
+                    info!(peer = %peering.address, "the BGP session is established");
+                    self.report(State::Established, "");
+                    let began = Instant::now();
+                    let Some(error) = self.serve(&mut session, desired).await else {
+                        return end(peering, session, desired).await;
+                    };
+                    has_restarted = false;
+                    last_error.clear();
+                    // A router that ends each session at once, as for a prefix limit, must not be called in a loop.
+                    if began.elapsed() > HOLD_TIME {
+                        backoff = BACKOFF_MIN;
+                    }
+                    (error, Some(session))
+                }
+                Err(error) => (error, None),
+            };
+            let text = error.to_string();
+            if text != last_error {
+                warn!(peer = %peering.address, %error, "the BGP session is down");
+                last_error = text;
+            }
+            self.report(State::Idle, &last_error);
+            if let Some(session) = failed {
+                session.close(error.notification()).await;
+            }
+            let pause = backoff.mul_f64(rand::random_range(0.75..1.0));
+            drop(timeout(pause, self.unwanted(desired)).await);
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    /// Announces the routes as they change. Returns the session's error, or `None` once the peer is unwanted.
+    async fn serve(&self, session: &mut BgpSession<'_>, desired: &mut watch::Receiver<Desired>) -> Option<Error> {
+        loop {
+            let (routes, is_wanted) = {
+                let desired = desired.borrow_and_update();
+                (desired.routes.clone().unwrap_or_default(), desired.has(&self.config, &self.peer))
+            };
+            session.announce(&routes);
+            if !is_wanted {
+                return None;
+            }
+            tokio::select! {
+                error = session.serve() => return Some(error),
+                changed = desired.changed() => changed.ok()?,
+            }
+        }
+    }
+
+    async fn unwanted(&self, desired: &mut watch::Receiver<Desired>) {
+        drop(desired.wait_for(|it| !it.has(&self.config, &self.peer)).await);
+    }
+
+    fn report(&self, state: State, error: &str) {
+        let is_ipv6 = self.peer.address.parse::<IpAddr>().is_ok_and(|it| it.to_canonical().is_ipv6());
+        let status = BgpPeerStatus {
+            address: self.peer.address.clone(),
+            port: self.peer.port,
+            asn: self.peer.asn,
+            state: format!("{state:?}"),
+            error: error.to_owned(),
+            ipv4: state == State::Established && !is_ipv6,
+            ipv6: state == State::Established && is_ipv6,
+        };
+        self.statuses.set(&key(&self.peer), Some(&status));
+    }
+}
+
+/// Ends the session of a peer that is no longer wanted.
+async fn end(peering: &Peering, session: BgpSession<'_>, desired: &watch::Receiver<Desired>) {
+    let (stop, routes) = {
+        let desired = desired.borrow();
+        (desired.stop, desired.routes.clone().unwrap_or_default())
+    };
+    let cease = match stop {
+        None => CeaseError::OtherConfigurationChange { value: Box::default() },
+        Some(Stop::Withdraw) => CeaseError::AdministrativeShutdown { value: Box::default() },
+        Some(Stop::Restart(time)) => {
+            let needs_longer = time > RESTART_TIME && session.has_routes_to_keep();
+            session.close(None).await;
+            if needs_longer && !extend_restart(peering, &routes, time).await {
+                warn!(peer = %peering.address, "cannot extend the restart time; the router will drop the routes");
+            }
+            return;
+        }
+    };
+    session.close(Some(BgpNotificationMessage::CeaseError(cease))).await;
+}
+
+/// Opens and closes one more session, because only an OPEN can change the restart time. The router keeps the routes
+/// meanwhile, for the restart time of the previous session. Returns whether that has worked.
+async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> bool {
+    let open = messages::open(peering, true, time);
+    let connecting = async {
+        loop {
+            if let Ok(session) = BgpSession::establish(peering, &open, drop).await {
+                return session;
+            }
+            sleep(BACKOFF_MIN).await;
+        }
+    };
+    let Ok(mut session) = timeout(RESTART_TIME, connecting).await else { return false };
+    session.announce(routes);
+    let has_lasted = timeout(SETTLE_TIME, session.serve()).await.is_err();
+    session.close(None).await;
+    has_lasted
+}
