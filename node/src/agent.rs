@@ -50,7 +50,7 @@ impl Options {
 /// Takes all that the Egress gateway has made out of the kernel. This is refused while an agent runs.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     let _alone = Claim::take(run_dir, "boot")?;
-    egress::cleanup()
+    egress::cleanup(run_dir)
 }
 
 /// Runs the agent until it cannot go on, or until `stop` resolves. It may also be killed at any moment: that costs only
@@ -72,7 +72,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         let give_up = std::future::ready(Duration::ZERO);
         egress::run(options, replicas.clone(), agent.clone(), run_dir.clone(), cold_start()?, Arc::default(), give_up)
             .await?;
-        egress::cleanup()?;
+        egress::cleanup(&run_dir)?;
     }
     if gateway.is_none() {
         ColdStart::forget(&directory)?;

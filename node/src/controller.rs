@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use holdfast_api::pace::ipam_pause;
 use holdfast_api::sandbox::{container_id, renamed};
 use holdfast_api::{Access, Client, ClientError, v1};
 use holdfast_cni::{Add, Address, AttachmentId, Pod, Record};
@@ -17,6 +19,8 @@ use crate::files::at;
 pub const ANSWER: Duration = Duration::from_secs(3);
 /// The most ends of one call.
 pub const DETACH_MAX: usize = 64;
+/// Longer than any pause between heartbeats. In a large cluster, pings would cost the leader as much as these do.
+const PING_AFTER: Duration = Duration::from_secs(11);
 
 /// How the replicas are reached.
 #[derive(Clone, Debug)]
@@ -36,7 +40,8 @@ impl Replicas {
     }
 
     pub(crate) fn client(&self, token: Option<String>) -> io::Result<Arc<Client>> {
-        let client = Client::with_access(&self.endpoints, &Access { token, ..self.access.clone() });
+        let access = Access { token, ping_after: Some(PING_AFTER), ..self.access.clone() };
+        let client = Client::with_access(&self.endpoints, &access);
         let timeout = self.endpoints.iter().map(|_| ANSWER).sum();
         Ok(Arc::new(client.map_err(io::Error::other)?.with_timeout(timeout)))
     }
@@ -75,6 +80,8 @@ pub struct Controller {
     /// The ledger's names for the containers of attachments: see [`holdfast_api::sandbox`]. After a restart they come
     /// from the first heartbeat, which precedes every Detach.
     names: Mutex<BTreeMap<AttachmentId, String>>,
+    /// `pause_ms` of the last heartbeat's answer. It is 0 if there was none.
+    pause_ms: AtomicU32,
 }
 
 /// What the controller has recorded for a sandbox.
@@ -87,7 +94,7 @@ impl Controller {
     pub fn new(replicas: Replicas, agent: v1::AgentId) -> io::Result<Controller> {
         let token = replicas.token()?;
         let client = Mutex::new((token.clone(), replicas.client(token)?));
-        Ok(Controller { replicas, agent, client, names: Mutex::default() })
+        Ok(Controller { replicas, agent, client, names: Mutex::default(), pause_ms: AtomicU32::new(0) })
     }
 
     /// Reloads the token and the certificates. After an error, the previous ones stay in use.
@@ -100,6 +107,11 @@ impl Controller {
         credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))
     }
 
+    /// The pause before the next heartbeat.
+    pub fn pause(&self) -> Duration {
+        ipam_pause(self.pause_ms.load(Ordering::Relaxed))
+    }
+
     /// Returns the Node's attachments in the ledger, unless there are as many as expected.
     pub async fn heartbeat(&self, expected: Option<usize>, problems: &[String]) -> Result<Option<Vec<Record>>, Undone> {
         let request = v1::HeartbeatRequest {
@@ -107,7 +119,9 @@ impl Controller {
             recorded: expected.map(|it| it as u64),
             problems: problems.to_vec(),
         };
-        let answer = self.client().heartbeat(request).await?;
+        let answer = self.client().heartbeat(request).await;
+        self.pause_ms.store(answer.as_ref().map_or(0, |it| it.pause_ms), Ordering::Relaxed);
+        let answer = answer?;
         let note_name = |(name, record): (String, Record)| {
             self.names().insert(record.add.id.clone(), name);
             record

@@ -8,12 +8,14 @@
 //! | `files` | writes files atomically |
 //! | `controller` | calls the leader |
 //! | `netlink` | programs links, routes, nftables and conntrack |
+//! | `bgp` | announces egress IPs to routers |
 //! | `egress` | hosts Egress IPs, and steers and SNATs their traffic |
 //! | `ipam` | serves ADD and DEL, and keeps the journal |
 //! | `health` | serves metrics and readiness |
 //! | `agent` | runs all of it |
 
 mod agent;
+mod bgp;
 mod controller;
 mod egress;
 mod files;
@@ -24,6 +26,8 @@ mod netlink;
 pub use agent::{Options, cleanup, run};
 pub use controller::Replicas;
 pub use egress::GatewayOptions;
+#[doc(hidden)]
+pub use egress::simulated;
 pub use ipam::install::{Check, Installation, Task};
 #[doc(hidden)]
 pub use netlink::parse_reply as parse_netlink_reply;

@@ -8,8 +8,8 @@ use crate::netlink::ip::Mac;
 
 /// How many probes are sent, and how many announcements.
 const TIMES: u8 = 3;
-/// How long an answer to each probe may take.
-const PROBE: Duration = Duration::from_millis(50);
+/// How long an answer to each probe may take, unless the lease is short.
+pub const PROBE: Duration = Duration::from_millis(50);
 /// The pause between announcements.
 const ANNOUNCEMENT: Duration = Duration::from_millis(200);
 /// The pause after another host has claimed the address.
@@ -28,8 +28,12 @@ pub enum Phase {
 pub struct Claim {
     pub epoch: u64,
     pub phase: Phase,
-    /// Where frames are sent. There is none for a static address, and before the Node has looked for one.
+    /// Where frames are sent. There is none for a static or routed address, and before the Node has looked for one.
     pub interface: Option<String>,
+    /// Whether the Node advertises a route to the address, instead of answering for it on a LAN.
+    pub is_routed: bool,
+    /// How long an answer to each probe may take.
+    pub patience: Duration,
     /// Why the Node does not host the address. It stays set during retries.
     pub obstacle: Option<String>,
     /// No frame is sent before this.
@@ -41,7 +45,7 @@ impl Claim {
     pub const CARRIED: Phase = Phase::Carried(TIMES);
 
     pub fn new(epoch: u64, phase: Phase, now: Instant) -> Claim {
-        Claim { epoch, phase, interface: None, obstacle: None, next: now }
+        Claim { epoch, phase, interface: None, is_routed: false, patience: PROBE, obstacle: None, next: now }
     }
 
     pub fn is_carried(&self) -> bool {
@@ -62,7 +66,7 @@ impl Claim {
         self.due().filter(|due| *due <= now)?;
         let (phase, pause, frame): (_, _, Option<Frame>) = match self.phase {
             Phase::Probing(0) | Phase::Clear => (Phase::Clear, Duration::ZERO, None),
-            Phase::Probing(left) => (Phase::Probing(left - 1), PROBE, Some(frame::probe)),
+            Phase::Probing(left) => (Phase::Probing(left - 1), self.patience, Some(frame::probe)),
             Phase::Carried(left @ 2..) => (Phase::Carried(left - 1), ANNOUNCEMENT, Some(frame::announcement)),
             Phase::Carried(_) => (Phase::Carried(0), CONFLICT, Some(frame::announcement)),
         };

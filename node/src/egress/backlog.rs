@@ -35,7 +35,12 @@ impl Backlog {
         {
             self.lingers_until = Some(now + LINGER);
         }
-        let path = |it: &v1::PodRoute| (it.selected, it.source.clone(), it.egress_node.clone(), it.realised);
+        // Port blocks change with the churn.
+        let path = |it: &v1::PodRoute| {
+            let others: Vec<_> =
+                it.by_destination.iter().map(|it| v1::DestinationRoute { port_block: 0, ..it.clone() }).collect();
+            (it.selected, it.source.clone(), it.egress_node.clone(), it.realised, others)
+        };
         let has_changed = |(pod, route)| desired.routes.get(&pod).is_some_and(|it| path(it) != path(route));
         self.is_urgent |= by_address(&order.routes, |it| &it.address).any(has_changed)
             || order.assignments.is_some()
@@ -113,6 +118,28 @@ mod tests {
         );
         let with_change = times(&|tenth| if tenth == 60 { route(0, true) } else { route(tenth, false) });
         assert_eq!(with_change, (0..50).chain([60]).chain(90..140).chain(169..219).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_change_of_destinations_is_urgent_and_one_of_ports_is_not() {
+        let order = |cidr: &str, port_block| {
+            let mut order = route(1, false);
+            let (destinations, egress) = (vec![cidr.to_owned()], "e".to_owned());
+            order.routes[0].by_destination.push(v1::DestinationRoute {
+                destinations,
+                egress,
+                port_block,
+                ..Default::default()
+            });
+            order
+        };
+        let mut desired = DesiredState::default();
+        desired.add(order("192.0.2.0/24", 8));
+        for (order, is_urgent) in [(order("192.0.2.0/24", 16), false), (order("192.0.2.0/25", 8), true)] {
+            let mut backlog = Backlog::default();
+            backlog.push(order, &desired, Instant::now());
+            assert_eq!(backlog.is_urgent, is_urgent);
+        }
     }
 
     #[test]

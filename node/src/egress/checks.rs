@@ -7,13 +7,15 @@ use std::net::IpAddr;
 use holdfast_api::v1;
 use ipnet::IpNet;
 
+use super::advertiser::Advertising;
 use super::desired_state::Pool;
-use super::plan::{Plan, Verdict};
-use super::routing::link_for;
+use super::plan::Plan;
+use super::routing::{is_on_no_lan, leaves_cluster, link_for};
 use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
 
 const RPFILTER: &str = "firewalld's strict IPv6 rpfilter drops packets from the tunnel: set IPv6_rpfilter=loose";
+const KEEP: &str = "routed IPs are not probed for, so with --lease-without-quorum=keep two Nodes may use one";
 
 /// What the checks need besides the plan.
 pub struct Settings<'a> {
@@ -22,6 +24,7 @@ pub struct Settings<'a> {
     pub has_strict_firewalld: bool,
     /// The gateways of pools that do not answer probes.
     pub silent_gateways: &'a [String],
+    pub advertising: Advertising,
 }
 
 pub fn sysctl(name: &str) -> Option<u32> {
@@ -35,20 +38,28 @@ impl Plan<'_> {
             Some((pool.name.clone(), why))
         });
         let [ipv4_fault, ipv6_fault] = Family::BOTH.map(|family| {
-            let pods = self.local_pods().filter(|(address, pod)| pod.route.selected && Family::of(*address) == family);
-            let uses_tunnel = pods.map(|(_, pod)| pod.verdict == Verdict::Tunnel).max();
+            let pods = self.local_pods().filter(|(address, pod)| pod.is_selected() && Family::of(*address) == family);
+            let uses_tunnel = pods.map(|(_, pod)| pod.egress_nodes().next().is_some()).max();
             uses_tunnel.and_then(|it| check_family(family, it, settings).err()).unwrap_or_default()
         });
         let mut listed = self.orders.nodes.get(node).into_iter().flatten();
         let taken = listed.find(|address| self.network.ours().any(|it| it.network.addr() == **address));
         let warning =
             taken.map(|it| format!("the kubelet reports Egress IP {it} as a Node address: start it with --node-ip"));
-        let bridged = self.local_pods().filter(|(address, pod)| pod.route.selected && self.is_bridged(*address));
+        let bridged = self.local_pods().filter(|(address, pod)| pod.is_selected() && self.is_bridged(*address));
+        let is_routed = |pool: &&Pool| pool.addresses.iter().any(|it| self.route_link(*it, pool, settings).is_some());
+        let routed_pools: Vec<_> = self.orders.named_pools.iter().filter(is_routed).map(|it| it.name.clone()).collect();
+        let is_on_lan = |pool: &&Pool| pool.addresses.iter().all(|it| !is_on_no_lan(self.network, *it, None));
+        let lan_pools = self.orders.named_pools.iter().filter(is_on_lan).map(|it| it.name.clone()).collect();
+        let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty()).then(|| KEEP.to_owned());
         v1::NodeHealth {
+            routed_pools,
+            lan_pools,
+            bgp_peers: settings.advertising.peers.clone(),
             unserved_pools: unserved.collect(),
             ipv4_fault,
             ipv6_fault,
-            warnings: warning.into_iter().collect(),
+            warnings: warning.into_iter().chain(unfenced).collect(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
             bridged_lans: self.lans.iter().map(IpNet::to_string).collect(),
@@ -69,7 +80,42 @@ impl Plan<'_> {
         probed.collect()
     }
 
+    /// The name of the route link, if the address would be routed.
+    fn route_link<'s>(&self, address: IpAddr, pool: &Pool, settings: &'s Settings) -> Option<&'s str> {
+        settings.advertising.link.as_deref().filter(|_| is_on_no_lan(self.network, address, pool.gateway))
+    }
+
+    fn check_routed(&self, family: Family, route_link: &str, settings: &Settings) -> Result<(), String> {
+        let (network, version) = (self.network, family.pick("IPv4", "IPv6"));
+        let of_link = |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", directory(family)));
+        if !network.link_named(route_link).is_some_and(|link| network.has_carrier(link)) {
+            return Err(format!("the route link {route_link} is down, or cannot be created"));
+        }
+        if family == Family::V6 && of_link(route_link, "disable_ipv6") == Some(1) {
+            return Err(format!("IPv6 is disabled on {route_link}"));
+        }
+        check_family(family, true, settings)?;
+        let routes = network.main_routes.iter().filter(|it| Family::of(it.destination.addr()) == family);
+        let routes = routes.filter(|it| it.gateway.is_some() || it.destination.prefix_len() == 0);
+        let links: BTreeSet<_> = routes.filter(|it| leaves_cluster(it, &self.internal)).map(|it| it.link).collect();
+        let working =
+            links.iter().filter(|link| network.has_carrier(**link)).map(|link| network.links[link].name.as_str());
+        let working: Vec<_> = working.collect();
+        if working.is_empty() {
+            return Err(format!("no interface with carrier has an {version} route out of the cluster"));
+        }
+        // A reply may come in by any of them.
+        if let Some(name) = working.into_iter().find(|it| family == Family::V4 && of_link(it, "forwarding") == Some(0))
+        {
+            return Err(format!("forwarding is off on {name}: set net.ipv4.conf.{name}.forwarding=1"));
+        }
+        settings.advertising.faults[family.pick(0, 1)].clone().map_or(Ok(()), Err)
+    }
+
     fn check_address(&self, address: IpAddr, pool: &Pool, settings: &Settings) -> Result<(), String> {
+        if let Some(route_link) = self.route_link(address, pool, settings) {
+            return self.check_routed(Family::of(address), route_link, settings);
+        }
         let link = link_for(self.network, self.options, address, pool.gateway)?;
         let Some(name) = self.network.links.get(&link).map(|it| &it.name) else { return Ok(()) };
         let family = Family::of(address);

@@ -8,10 +8,13 @@ use std::time::{Duration, Instant};
 use holdfast_announce::Lan;
 use tracing::debug;
 
-use super::announce::{Claim, Phase};
+use super::advertiser::Advertiser;
+use super::announce::{Claim, PROBE, Phase};
 use super::desired_state::DesiredState;
 use super::fence::Epochs;
-use super::routing::Exit;
+use super::lifetimes::Placed;
+use super::options::GatewayOptions;
+use super::routing::{Exit, is_on_no_lan};
 use crate::netlink::network::Network;
 use crate::netlink::routing;
 use crate::netlink::socket::Netlink;
@@ -21,20 +24,38 @@ const LINGER: u32 = 30;
 
 pub struct Claims {
     pub all: BTreeMap<IpAddr, Claim>,
+    pub advertiser: Advertiser,
     /// The addresses that a predecessor has left, each with its link.
     inherited: BTreeSet<(IpAddr, u32)>,
     /// The least time that an address has left on its interface, in seconds.
     lifetime: u32,
+    /// How long an answer to each probe may take.
+    patience: Duration,
 }
 
 impl Claims {
-    pub fn inherit(carried: &Epochs, network: &Network, restart_lease: Duration) -> Claims {
+    /// Takes over what a predecessor has left, and goes on advertising its routed addresses.
+    pub fn inherit(carried: &Epochs, network: &Network, options: &GatewayOptions, advertiser: Advertiser) -> Claims {
         let installed = carried.iter().filter(|(it, _)| network.addresses.iter().any(|own| own.network.addr() == **it));
-        Claims {
+        let mut claims = Claims {
             all: installed.map(|(it, epoch)| (*it, Claim::new(*epoch, Claim::CARRIED, Instant::now()))).collect(),
             inherited: network.ours().map(|it| (it.network.addr(), it.link)).collect(),
-            lifetime: u32::try_from(restart_lease.as_secs()).unwrap_or(0) + LINGER,
+            lifetime: u32::try_from(options.restart_lease.as_secs()).unwrap_or(0) + LINGER,
+            patience: PROBE,
+            advertiser,
+        };
+        let route_link = claims.advertiser.link().and_then(|name| network.link_named(name));
+        for (address, claim) in &mut claims.all {
+            let is_there = route_link.is_some_and(|link| claims.inherited.contains(&(*address, link)));
+            claim.is_routed = is_there && is_on_no_lan(network, *address, None);
         }
+        claims.advertise(network, &claims.inherited());
+        claims
+    }
+
+    /// The probes are part of a failover, so all three take at most a twentieth of the lease.
+    pub fn set_lease(&mut self, lease: Duration) {
+        self.patience = PROBE.min(lease / 60);
     }
 
     /// Those of the predecessor's addresses that are still claimed, each with its link.
@@ -69,11 +90,17 @@ impl Claims {
             let phase = if orders.hand_overs.contains_key(&address) { Phase::Clear } else { Claim::PROBING };
             let claim = self.all.entry(address).or_insert_with(|| Claim::new(epoch, phase, now));
             let link = exit.as_ref().ok().and_then(|exit| network.links.get(&exit.link));
-            claim.interface = link.filter(|_| epoch != 0 && is_leased).map(|link| link.name.clone());
+            let was_routed = std::mem::replace(&mut claim.is_routed, exit.as_ref().is_ok_and(|exit| exit.is_routed));
+            if was_routed && !claim.is_routed {
+                claim.phase = Claim::PROBING;
+            }
+            let is_on_lan = epoch != 0 && !claim.is_routed;
+            claim.interface = link.filter(|_| is_on_lan && is_leased).map(|link| link.name.clone());
+            claim.patience = self.patience;
             match exit {
                 Err(why) => claim.obstruct(why, now),
                 Ok(exit) => {
-                    if epoch == 0 && !claim.is_carried() {
+                    if !is_on_lan && !claim.is_carried() {
                         claim.phase = Phase::Clear;
                     }
                     let is_usable = claim.may_be_installed() && (epoch == 0 || is_leased);
@@ -86,20 +113,21 @@ impl Claims {
 
     /// Makes the agent's addresses equal to these. Returns whether any was added or removed.
     ///
-    /// The lifetimes only clean up after an agent that does not come back.
+    /// On a LAN, the lifetimes only clean up after an agent that does not come back.
     pub fn install(
         &mut self,
         netlink: &Netlink,
         network: &Network,
         wanted: &BTreeSet<(IpAddr, u32)>,
     ) -> io::Result<bool> {
+        let routed = self.advertise(network, wanted);
         let present: BTreeMap<_, _> =
             network.ours().map(|it| ((it.network.addr(), it.link), it.seconds_left)).collect();
         for (address, link) in present.keys().filter(|it| !wanted.contains(it)) {
             routing::remove_address(netlink, *link, *address)?;
         }
         for key @ &(address, link) in
-            wanted.iter().filter(|it| present.get(it).is_none_or(|left| *left < self.lifetime))
+            wanted.difference(&routed).filter(|it| present.get(it).is_none_or(|left| *left < self.lifetime))
         {
             let result = routing::put_address(netlink, link, address, self.lifetime + LINGER);
             match (result, self.all.get_mut(&address)) {
@@ -109,6 +137,17 @@ impl Claims {
             }
         }
         Ok(!present.keys().eq(wanted))
+    }
+
+    /// Leaves the routed ones among these addresses to the advertiser, and returns them.
+    fn advertise(&mut self, network: &Network, wanted: &Placed) -> Placed {
+        let is_routed = |address: &IpAddr| self.all.get(address).is_some_and(|claim| claim.is_routed);
+        let routed: Placed = wanted.iter().copied().filter(|(address, _)| is_routed(address)).collect();
+        let present: Placed = network.ours().map(|it| (it.network.addr(), it.link)).collect();
+        for (address, error) in self.advertiser.host(routed.clone(), !routed.is_subset(&present)) {
+            self.all.entry(address).and_modify(|claim| claim.obstruct(error.to_string(), Instant::now()));
+        }
+        routed
     }
 
     /// Sends the probes and announcements that are due. Returns whether a claim has become clear.

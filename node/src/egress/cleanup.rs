@@ -2,19 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 
+use super::advertiser::Advertiser;
 use super::fence;
 use super::ruleset::{BRIDGE, INET, SELECTED, TUNNEL};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::network::Network;
 use crate::netlink::nft::{Present, Transaction};
 use crate::netlink::socket::{Netlink, or_missing};
-use crate::netlink::{routing, tunnel};
+use crate::netlink::{route_link, routing, tunnel};
 
 /// It finds everything by its name or its mark, so it needs no options. The fence goes last.
-pub fn cleanup() -> io::Result<()> {
+pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     let (route, netfilter) = (Netlink::route()?, Netlink::netfilter()?);
-    let (network, inet) = (Network::read(&route)?, Present::read(&netfilter, INET)?);
+    let (mut network, inet) = (Network::read(&route)?, Present::read(&netfilter, INET)?);
     let remove = |id| {
         let mut transaction = Transaction::begin();
         transaction.remove_table(id);
@@ -31,5 +33,10 @@ pub fn cleanup() -> io::Result<()> {
     routing::set_rules(&route, &[])?;
     network.our_routes.iter().try_for_each(|it| routing::remove_route(&route, it))?;
     tunnel::remove(&route, &network)?;
+    route_link::remove(&route, &mut network)?;
+    Advertiser::forget(run_dir)?;
+    if !Present::read(&netfilter, fence::arp::TABLE)?.is_empty() {
+        remove(fence::arp::TABLE)?;
+    }
     remove(fence::TABLE)
 }

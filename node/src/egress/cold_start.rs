@@ -1,8 +1,8 @@
 //! Lets the Pods in the journal start after a reboot while no leader is reachable.
 //!
-//! A checkpoint on disk has the cluster's CIDRs, and the local Pods that no Egress selects. Their traffic is not
-//! touched. Every other Pod in the journal is treated as selected, and its external traffic is dropped. The checkpoint
-//! may therefore be stale, except when a Pod that it lists becomes selected.
+//! A checkpoint on disk has the cluster's CIDRs, and the destinations of local Pods to which no Egress applies. That
+//! traffic is not touched. All other external traffic of the Pods in the journal is dropped. The checkpoint may
+//! therefore be stale, except when an Egress comes to apply to traffic that it lists.
 
 use std::collections::HashMap;
 use std::fs;
@@ -73,7 +73,7 @@ impl ColdStart {
         }
         let listed = std::mem::replace(&mut self.checkpoint, checkpoint.clone()).unwrap_or_default().routes;
         let is_revoked = by_address(listed, |it| &it.address).any(|(address, old)| {
-            orders.routes.get(&address).is_some_and(|it| it.selected && it.pod_uid == old.pod_uid)
+            orders.routes.get(&address).is_some_and(|it| it.pod_uid == old.pod_uid && outline(it) != outline(&old))
         });
         let (done, written) = channel();
         if self.writer.send((checkpoint, done)).is_ok() && is_revoked {
@@ -113,18 +113,19 @@ impl ColdStart {
         let mut routes = Vec::new();
         for Record { add, addresses, .. } in journal {
             for address in addresses.iter().map(|it| it.address.addr()) {
-                let is_listed = listed.get(&address).is_some_and(|it| it.pod_uid == add.pod.uid);
-                routes.push(v1::PodRoute {
+                let known = listed.get(&address).filter(|it| it.pod_uid == add.pod.uid && !options.drops_unknown_pods);
+                let route = v1::PodRoute {
                     address: address.to_string(),
                     pod_uid: add.pod.uid.clone(),
                     node: self.node.clone(),
-                    selected: !is_listed || options.drops_unknown_pods,
-                    ..v1::PodRoute::default()
-                });
+                    ..known.map_or_else(|| v1::PodRoute { selected: true, ..v1::PodRoute::default() }, |it| outline(it))
+                };
+                routes.push((known.is_none(), route));
             }
         }
         // Of two routes for one address, the later one counts.
-        routes.sort_by_key(|route| route.selected);
+        routes.sort_by_key(|(is_unknown, _)| *is_unknown);
+        let routes = routes.into_iter().map(|(_, route)| route).collect();
         let mut orders = DesiredState::default();
         orders.add(v1::NodeOrder { topology: checkpoint.topology.clone(), routes, ..v1::NodeOrder::default() });
         Some(orders)
@@ -138,8 +139,26 @@ fn checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
     let nodes = orders.nodes.iter().map(|(name, all)| v1::topology::Node { name: name.clone(), addresses: texts(all) });
     let (nodes, networks, pools) = (nodes.collect(), texts(&orders.networks), texts(&orders.pools));
     let topology = Some(v1::Topology { nodes, networks, pools, ..v1::Topology::default() });
-    let routes = orders.routes.values().filter(|it| it.node == node && !it.selected).cloned().collect();
+    let has_bypass = |it: &v1::PodRoute| !it.selected || it.by_destination.iter().any(|it| it.egress.is_empty());
+    let routes = orders.routes.values().filter(|it| it.node == node && has_bypass(it)).map(outline).collect();
     v1::NodeOrder { topology, routes, ..v1::NodeOrder::default() }
+}
+
+/// A route without its Egress IPs. It drops the traffic that they would take, and a failover does not change it.
+fn outline(route: &v1::PodRoute) -> v1::PodRoute {
+    let by_destination = route.by_destination.iter().map(|it| v1::DestinationRoute {
+        destinations: it.destinations.clone(),
+        egress: it.egress.clone(),
+        ..v1::DestinationRoute::default()
+    });
+    v1::PodRoute {
+        address: route.address.clone(),
+        pod_uid: route.pod_uid.clone(),
+        node: route.node.clone(),
+        selected: route.selected,
+        by_destination: by_destination.collect(),
+        ..v1::PodRoute::default()
+    }
 }
 
 /// Writes the newest checkpoint. If that fails, there is none until a retry succeeds.

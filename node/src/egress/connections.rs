@@ -6,23 +6,27 @@ use std::net::{IpAddr, SocketAddr};
 
 use tracing::warn;
 
-use super::plan::{Plan, Pod, Verdict};
-use super::ruleset;
+use super::plan::{Path, Plan, Pod, Verdict};
+use super::ruleset::{self, Claimed};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::nft::Transaction;
+use crate::netlink::ranges::Ranges;
 use crate::netlink::socket::Netlink;
 use crate::netlink::tickle;
 
 /// The selected Pods for which conntrack was last put right.
 pub struct Swept {
-    mappings: BTreeMap<IpAddr, Mapping>,
+    mappings: Mappings,
     /// Whether the tables were incomplete since, so that any Pod may have connections with a wrong source.
     is_in_doubt: bool,
     /// Connections from before their Pod's present selection. By their NAT alone they may look like later ones.
     outdated: HashSet<(u8, SocketAddr, SocketAddr)>,
 }
 
-#[derive(Clone)]
+/// By Pod and destination.
+type Mappings = BTreeMap<IpAddr, Ranges<Option<Mapping>>>;
+
+#[derive(Clone, PartialEq)]
 struct Mapping {
     /// It is `None` for a Pod that only a predecessor's tables show.
     uid: Option<String>,
@@ -47,19 +51,19 @@ enum Fate {
 }
 
 impl Mapping {
-    /// There is none for a Pod that is left alone, or that runs elsewhere and does not leave from here.
-    fn of(address: IpAddr, pod: &Pod, before: Option<&Mapping>) -> Option<Mapping> {
-        let source = match pod.verdict {
+    /// There is none for traffic that is left alone, or that comes from elsewhere and does not leave from here.
+    fn of(address: IpAddr, pod: &Pod, path: &Path, before: Option<&Mapping>) -> Option<Mapping> {
+        let source = match path.verdict {
             Verdict::Snat(source) => source,
             Verdict::Tunnel | Verdict::Drop if pod.is_local => address,
             _ => return None,
         };
-        let is_open = pod.route.realised || source != address;
-        let way = (pod.is_local && is_open).then(|| pod.route.egress_node.clone());
-        let (uid, egress) = (Some(pod.route.pod_uid.clone()), pod.route.egress.clone());
+        let is_open = path.is_realised || source != address;
+        let way = (pod.is_local && is_open).then(|| path.egress_node.to_owned());
+        let (uid, egress) = (Some(pod.route.pod_uid.clone()), path.egress.to_owned());
         let mut mapping = Mapping { uid, is_local: pod.is_local, egress, source, way, known_as: None };
         let former = before.filter(|it| mapping.has_egress_of(it)).and_then(|it| it.known_as);
-        mapping.known_as = if mapping.way.is_some() { pod.route.source.parse().ok() } else { former };
+        mapping.known_as = if mapping.way.is_some() { path.source } else { former };
         Some(mapping)
     }
 
@@ -94,41 +98,82 @@ impl Mapping {
 }
 
 impl Swept {
-    pub fn inherited(selected: impl Iterator<Item = IpAddr>) -> Swept {
+    pub fn inherited(claimed: &Claimed) -> Swept {
         let mapping =
             |source| Mapping { uid: None, is_local: false, egress: String::new(), source, way: None, known_as: None };
-        Swept {
-            mappings: selected.map(|pod| (pod, mapping(pod))).collect(),
-            is_in_doubt: false,
-            outdated: HashSet::new(),
-        }
+        let mappings = claimed.iter().map(|(pod, claimed)| (*pod, claimed.map(|it| it.then(|| mapping(*pod)))));
+        Swept { mappings: mappings.collect(), is_in_doubt: false, outdated: HashSet::new() }
     }
 
     pub fn doubt(&mut self) {
         self.is_in_doubt = true;
     }
 
-    /// The Pods of this Node that were selected at the last sweep, and are no longer.
-    pub fn deselected(&self, plan: &Plan) -> BTreeSet<IpAddr> {
-        let unselected = plan.local_pods().filter(|(_, pod)| !pod.route.selected).map(|(address, _)| address);
-        unselected.filter(|address| self.mappings.contains_key(address)).collect()
+    /// The destinations of this Node's Pods to which an Egress applied at the last sweep, and applies no longer.
+    pub fn deselected(&self, plan: &Plan) -> Claimed {
+        let deselected = plan.local_pods().filter_map(|(address, pod)| {
+            let before = self.mappings.get(&address)?;
+            let lost = pod.paths.zip(before, |path, then| path.verdict == Verdict::Bypass && then.is_some());
+            (lost.uniform() != Some(&false)).then_some((address, lost))
+        });
+        deselected.collect()
     }
 
     /// Notes the connections that a plan outdates. This comes before its tables are written, and the sweep after.
     pub fn note_outdated(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
-        let is_reselected = |(pod, now): &(IpAddr, Mapping)| {
-            self.mappings.get(pod).map_or(now.source == *pod, |before| !now.keeps_source_of(before))
-        };
-        let pods: BTreeSet<_> = self.mappings_of(plan).filter(is_reselected).map(|(pod, _)| pod).collect();
-        if !pods.is_empty() {
-            let entries = Entry::list(netlink, |it| pods.contains(&it.client.ip()))?;
+        let reselected = self.reselected(&self.mappings_of(plan));
+        if !reselected.is_empty() {
+            let entries = Entry::list(netlink, |it| at(&reselected, it) == Some(&true))?;
             self.outdated = entries.iter().map(|entry| key(&entry.connection)).collect();
         }
         Ok(())
     }
 
-    fn mappings_of(&self, plan: &Plan) -> impl Iterator<Item = (IpAddr, Mapping)> {
-        plan.pods.iter().filter_map(|(at, pod)| Some((*at, Mapping::of(*at, pod, self.mappings.get(at))?)))
+    fn mappings_of(&self, plan: &Plan) -> Mappings {
+        let all = plan.pods.iter().map(|(&address, pod)| {
+            let mappings = match self.mappings.get(&address) {
+                Some(before) => pod.paths.zip(before, |path, then| Mapping::of(address, pod, path, then.as_ref())),
+                None => pod.paths.map(|path| Mapping::of(address, pod, path, None)),
+            };
+            (address, mappings)
+        });
+        all.filter(|(_, mappings)| mappings.values().any(Option::is_some)).collect()
+    }
+
+    /// Stands in for a sweep. Returns the traffic that it would look at, and the traffic that it would end.
+    #[cfg(test)]
+    pub fn follow(&mut self, plan: &Plan) -> [Claimed; 2] {
+        let now = self.mappings_of(plan);
+        let found = [self.changed(&now), self.reselected(&now)];
+        self.mappings = now;
+        found
+    }
+
+    /// The traffic whose earlier connections must end, whatever their NAT is.
+    fn reselected(&self, now: &Mappings) -> Claimed {
+        self.compare(now, |pod, now, before| {
+            now.is_some_and(|now| before.map_or(now.source == pod, |before| !now.keeps_source_of(before)))
+        })
+    }
+
+    /// The traffic whose connections may need something.
+    fn changed(&self, now: &Mappings) -> Claimed {
+        self.compare(now, |_, now, before| match (now, before) {
+            (Some(now), Some(before)) => self.is_in_doubt || !now.continues(before),
+            (None, None) => false,
+            _ => true,
+        })
+    }
+
+    /// Where a test holds for the new mapping and the last one. A Pod for which it holds nowhere is left out.
+    fn compare(&self, now: &Mappings, test: impl Fn(IpAddr, Option<&Mapping>, Option<&Mapping>) -> bool) -> Claimed {
+        let present = now.iter().map(|(&pod, now)| match self.mappings.get(&pod) {
+            Some(before) => (pod, now.zip(before, |now, then| test(pod, now.as_ref(), then.as_ref()))),
+            None => (pod, now.map(|now| test(pod, now.as_ref(), None))),
+        });
+        let gone = self.mappings.iter().filter(|(pod, _)| !now.contains_key(*pod));
+        let gone = gone.map(|(&pod, before)| (pod, before.map(|then| test(pod, None, then.as_ref()))));
+        present.chain(gone).filter(|(_, holds)| holds.uniform() != Some(&false)).collect()
     }
 
     /// Ends the connections whose source has changed, and gives the others the source that they need here.
@@ -137,18 +182,17 @@ impl Swept {
     /// on, the server has missed the Pod's last acknowledgements and would wait for its timer, and after a failure the
     /// next Egress Node learns of it only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
-        let (before, now) = (&self.mappings, self.mappings_of(plan).collect::<BTreeMap<_, _>>());
-        let both = |pod: &IpAddr| now.get(pod).zip(before.get(pod));
-        let is_same = |pod: &IpAddr| !self.is_in_doubt && both(pod).is_some_and(|(now, then)| now.continues(then));
-        let changed: BTreeSet<IpAddr> = before.keys().chain(now.keys()).copied().filter(|pod| !is_same(pod)).collect();
-        let is_affected = |it: &Connection| changed.contains(&it.client.ip()) && !is_exempt(plan, it);
+        let now = self.mappings_of(plan);
+        let changed = self.changed(&now);
+        let is_affected = |it: &Connection| at(&changed, it) == Some(&true) && !is_exempt(plan, it);
         let entries = if changed.is_empty() { Vec::new() } else { Entry::list(netlink, is_affected)? };
 
         let (mut ended, mut tickled, mut resetting) = (Vec::new(), Vec::new(), BTreeSet::new());
         for entry in entries {
             let (connection, pod) = (entry.connection, entry.connection.client.ip());
-            let mapping = now.get(&pod).filter(|_| !self.outdated.contains(&key(&connection)));
-            let fate = mapping.map_or(Fate::Ends, |it| it.fate(before.get(&pod), pod, connection.source.ip()));
+            let [mapping, before] = [&now, &self.mappings].map(|all| at(all, &connection).and_then(Option::as_ref));
+            let mapping = mapping.filter(|_| !self.outdated.contains(&key(&connection)));
+            let fate = mapping.map_or(Fate::Ends, |it| it.fate(before, pod, connection.source.ip()));
             match fate {
                 Fate::Stays => {}
                 Fate::Converted(source) if connection.can_be_added() => {
@@ -164,7 +208,8 @@ impl Swept {
                     continue;
                 }
             }
-            tickled.extend(Some(connection).filter(|it| it.is_established() && now[&pod].way.is_some()));
+            let has_way = mapping.is_some_and(|it| it.way.is_some());
+            tickled.extend(Some(connection).filter(|it| it.is_established() && has_way));
         }
         if !resetting.is_empty() {
             let mut transaction = Transaction::begin();
@@ -180,6 +225,11 @@ impl Swept {
     }
 }
 
+/// The value for a connection's Pod, and its destination after DNAT.
+fn at<'a, T>(pods: &'a BTreeMap<IpAddr, Ranges<T>>, connection: &Connection) -> Option<&'a T> {
+    pods.get(&connection.client.ip()).map(|it| it.at(connection.server.ip()))
+}
+
 fn key(it: &Connection) -> (u8, SocketAddr, SocketAddr) {
     (it.protocol, it.client, it.asked)
 }
@@ -190,7 +240,7 @@ fn is_exempt(plan: &Plan, it: &Connection) -> bool {
     let is_plain = (it.source, it.server) == (it.client, it.asked);
     plan.internal.contains(server)
         || plan.network.theirs().any(|own| own.network.addr() == server)
-        || (is_plain && plan.near.contains(server) && plan.is_bridged(it.client.ip()))
+        || (is_plain && plan.lans.iter().any(|lan| lan.contains(&server)) && plan.is_bridged(it.client.ip()))
 }
 
 #[test]

@@ -24,7 +24,6 @@ use super::cold_start::ColdStart;
 use super::connections::Swept;
 use super::desired_state::DesiredState;
 use super::failpoints::Failpoints;
-use super::fence::Epochs;
 use super::gateways::Gateways;
 use super::options::GatewayOptions;
 use super::plan::Plan;
@@ -54,6 +53,9 @@ pub enum Event {
     Heard(IpAddr, Mac),
     /// The lease has lapsed, or there is one again.
     Leased(bool),
+    /// How long the leader's leases are.
+    LeaseLength(Duration),
+    /// The kernel's state or a BGP session has changed.
     KernelChanged,
     Stop,
 }
@@ -93,13 +95,12 @@ impl DataPlane {
         state: Arc<State>,
         failpoints: Failpoints,
         cold_start: ColdStart,
-        carried: &Epochs,
+        claims: Claims,
         standings: UnboundedSender<Standing>,
     ) -> io::Result<DataPlane> {
         let (route, netfilter) = (Netlink::route()?, Netlink::netfilter()?);
         let (network, tables) = (Network::read(&route)?, Present::read(&netfilter, INET)?);
         state.readings().has_inherited = !tables.is_empty();
-        let claims = Claims::inherit(carried, &network, options.restart_lease);
         let mut reporter = Reporter::new(standings, state.clone());
         reporter.send(&claims, &network, Vec::new());
         Ok(DataPlane {
@@ -122,7 +123,7 @@ impl DataPlane {
             cold_start,
             claims,
             gateways: Gateways::default(),
-            swept: Swept::inherited(tables.addresses(ruleset::SELECTED).map(|(pod, _)| pod)),
+            swept: Swept::inherited(&ruleset::inherited(&tables)),
             dead_links: BTreeSet::new(),
         })
     }
@@ -142,12 +143,17 @@ impl DataPlane {
             let mut has_news = now >= due;
             for event in first.into_iter().chain(events.try_iter()) {
                 match event {
-                    Event::Order(id, order) => {
+                    Event::Order(id, mut order) => {
+                        if let Some(config) = order.bgp.take() {
+                            self.claims.advertiser.configure(config);
+                            (self.is_settled, pass_due) = (false, now);
+                        }
                         self.backlog.push(*order, &self.orders, now);
                         self.received = id;
                     }
                     Event::Heard(address, mac) => has_news |= self.hear(address, mac, now),
                     Event::Leased(is_leased) => (self.is_leased, self.is_settled, pass_due) = (is_leased, false, now),
+                    Event::LeaseLength(lease) => self.claims.set_lease(lease),
                     Event::KernelChanged => pass_due = pass_due.min(now + debounce),
                     Event::Stop => return,
                 }
@@ -170,6 +176,7 @@ impl DataPlane {
                 failing_since = error.as_ref().map(|_| failing_since.unwrap_or(now));
                 let retries = failing_since.is_some_and(|since| now < since + PATIENCE);
                 pass_due = now + if retries { RETRY } else { COMPARE };
+                pass_due = self.claims.advertiser.due(now).map_or(pass_due, |due| due.min(pass_due));
                 // A pass that fails may cause notifications itself.
                 debounce = now.elapsed().max(if error.is_some() && !retries { RETRY } else { DEBOUNCE });
                 self.reporter.next.report.trouble = error.clone().filter(|_| !retries).unwrap_or_default();
@@ -255,9 +262,9 @@ impl DataPlane {
                 state.repaired(what);
             }
         };
-        let changes = self.route.changes();
-        let ways =
-            state.time("routes", || Routing::put(&self.route, &mut self.network, &self.node, &self.options, orders))?;
+        let (changes, link) = (self.route.changes(), self.claims.advertiser.link());
+        let ways = state
+            .time("routes", || Routing::put(&self.route, &mut self.network, &self.node, &self.options, link, orders))?;
         repaired("routes", self.route.changes() != changes);
         let pooled = ways.exits.iter().filter(|(address, _)| orders.assignments[*address].epoch != 0);
         let links = self.check_links(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)).collect());
@@ -309,8 +316,8 @@ impl DataPlane {
         }
 
         state.time("conntrack", || self.swept.sweep(&self.netfilter, &plan))?;
-        if deselected.iter().any(|pod| plan.is_bridged(*pod)) {
-            write(&BTreeSet::new())?;
+        if deselected.keys().any(|pod| plan.is_bridged(*pod)) {
+            write(&ruleset::Claimed::new())?;
         }
         if !was_settled {
             self.reporter.note_plan(&self.node, &plan, self.taken);
@@ -318,8 +325,9 @@ impl DataPlane {
         self.is_settled = !has_leftovers;
         self.gateways.set(plan.gateways_to_probe());
         let has_strict_firewalld = nft::has_reverse_path_filter(&self.netfilter, FIREWALLD)?;
-        let settings =
-            Settings { sysctl: &checks::sysctl, has_strict_firewalld, silent_gateways: &self.gateways.silent() };
+        let (silent_gateways, advertising) =
+            (&self.gateways.silent(), self.claims.advertiser.advertising(Instant::now()));
+        let settings = Settings { sysctl: &checks::sysctl, has_strict_firewalld, silent_gateways, advertising };
         self.reporter.next.report.health = Some(plan.health(&self.node, &settings));
         tables::count(&self.netfilter, &plan, &state).and(ways.tunnel).and(links)
     }

@@ -42,8 +42,10 @@ pub fn export(
 pub fn import(netlink: &Netlink, plan: &Plan, connections: impl Iterator<Item = Connection>) -> io::Result<()> {
     let key = |it: &Connection| (it.protocol, it.client, it.server);
     let tunnelled = |it: &Connection| (it.protocol, it.source, it.server);
-    let pod =
-        |it: &Connection| plan.pods.get(&it.client.ip()).filter(|pod| pod.verdict == Verdict::Snat(it.source.ip()));
+    let pod = |it: &Connection| {
+        let verdict = Verdict::Snat(it.source.ip());
+        plan.pods.get(&it.client.ip()).filter(|pod| pod.paths.at(it.server.ip()).verdict == verdict)
+    };
     let mut handed: HashMap<_, _> = connections.filter(|it| pod(it).is_some()).map(|it| (key(&it), it)).collect();
     // The connections of this Node's own Pods are tracked here already, on their way into the tunnel.
     let has_local = handed.values().any(|it| pod(it).is_some_and(|pod| pod.is_local));

@@ -8,6 +8,7 @@
 //! | `fence` | makes the kernel enforce the lease |
 //! | `desired_state`, `backlog` | accumulate the leader's updates, and rate-limit Pod churn |
 //! | `routing` | programs the tunnel, routes and policy routing rules |
+//! | `lifetimes`, `peering`, `advertiser` | advertise routed addresses while they are leased |
 //! | `announce`, `claims` | probe for an address, install it, and announce it |
 //! | `probes`, `gateways`, `peers` | probe the reachability of gateways and Nodes |
 //! | `plan` | decides how each Pod's traffic is handled |
@@ -20,7 +21,9 @@
 //! | `streams`, `witness` | connect to the leader, and renew leases without one |
 //! | `session` | renews the lease, and applies the leader's assignments |
 //! | `threads`, `cleanup` | start the gateway, and remove its kernel state |
+//! | `simulated` | runs the session without a kernel, for benchmarks |
 
+mod advertiser;
 mod announce;
 mod backlog;
 mod checks;
@@ -34,13 +37,16 @@ mod failpoints;
 mod fence;
 mod gateways;
 mod hand_over;
+mod lifetimes;
 mod options;
+mod peering;
 mod peers;
 mod plan;
 mod probes;
 mod routing;
 mod ruleset;
 mod session;
+pub mod simulated;
 mod standing;
 mod state;
 mod streams;

@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use crate::netlink::{route_link, tunnel};
+
 /// The configuration of a Node's Egress gateway.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct GatewayOptions {
     /// The interface of Egress addresses that lie in no interface's subnet.
     pub interface: Option<String>,
+    /// The link on which the Node's own routing daemon finds the routed addresses. It is created if it is missing.
+    pub route_link: Option<String>,
     /// More destinations to which traffic is left alone.
     pub except: Vec<IpNet>,
     /// Whether the outbound traffic of a Pod is dropped until the leader has named the Pod.
@@ -50,6 +54,9 @@ impl RouteClass {
 }
 
 impl GatewayOptions {
+    /// The links that the agent creates for other purposes, and so cannot be the `route_link`.
+    pub const RESERVED_LINKS: [&str; 2] = [tunnel::NAME, route_link::PEER];
+
     /// Marks count down from the mask, because others favour small ones.
     pub(super) fn mark(&self, way: RouteClass) -> u32 {
         self.mark_mask - (way.0 << self.mark_mask.trailing_zeros())

@@ -6,35 +6,57 @@ use holdfast_api::v1::PeerMessage;
 use prost::Message;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tracing::debug;
 
 use crate::netlink::frames::FrameSocket;
 use crate::netlink::tunnel;
 
-pub struct Peers(AsyncFd<FrameSocket>);
+/// Sends a message to the agent of a Node.
+pub type Deliver = Box<dyn Fn(&str, &PeerMessage) + Send>;
+
+pub enum Peers {
+    Tunnel(AsyncFd<FrameSocket>),
+    Simulated { send: Deliver, received: UnboundedReceiver<PeerMessage> },
+}
 
 impl Peers {
     #[expect(deprecated, reason = "its successor is unsafe, and `FrameSocket` owns one descriptor for all its life")]
     pub fn open() -> io::Result<Peers> {
-        Ok(Peers(AsyncFd::with_interest(FrameSocket::open(tunnel::NAME)?, Interest::READABLE)?))
+        Ok(Peers::Tunnel(AsyncFd::with_interest(FrameSocket::open(tunnel::NAME)?, Interest::READABLE)?))
     }
 
     /// Looks for the tunnel, which the data plane may have made since the last call.
     pub fn attach(&mut self) {
-        drop(self.0.get_mut().attach());
+        if let Peers::Tunnel(socket) = self {
+            drop(socket.get_mut().attach());
+        }
     }
 
     /// Any message may be lost.
     pub fn send(&mut self, node: &str, message: &PeerMessage) {
-        if let Err(error) = self.0.get_mut().send(tunnel::mac(node), &message.encode_length_delimited_to_vec()) {
+        let socket = match self {
+            Peers::Tunnel(socket) => socket.get_mut(),
+            Peers::Simulated { send, .. } => return send(node, message),
+        };
+        if let Err(error) = socket.send(tunnel::mac(node), &message.encode_length_delimited_to_vec()) {
             debug!(%error, node, "failed to send a message to a peer agent");
         }
     }
 
     pub async fn receive(&mut self) -> PeerMessage {
         loop {
-            let payload = self.0.async_io_mut(Interest::READABLE, FrameSocket::receive).await.unwrap_or_default();
-            if let Ok(message) = PeerMessage::decode_length_delimited(&*payload) {
+            let message = match self {
+                Peers::Tunnel(socket) => {
+                    let payload = socket.async_io_mut(Interest::READABLE, FrameSocket::receive).await;
+                    PeerMessage::decode_length_delimited(&*payload.unwrap_or_default()).ok()
+                }
+                Peers::Simulated { received, .. } => match received.recv().await {
+                    None => std::future::pending().await,
+                    message => message,
+                },
+            };
+            if let Some(message) = message {
                 return message;
             }
         }

@@ -9,8 +9,9 @@ use ipnet::IpNet;
 use super::desired_state::DesiredState;
 use super::options::GatewayOptions;
 use super::routing::{Exit, uplinks};
-use crate::netlink::ip::Networks;
+use crate::netlink::ip::{Family, Networks};
 use crate::netlink::network::{Link, Network};
+use crate::netlink::ranges::Ranges;
 
 /// Link-local, multicast and broadcast destinations.
 const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "ff00::/8"];
@@ -25,10 +26,69 @@ pub enum Verdict {
     Snat(IpAddr),
 }
 
+/// What becomes of a Pod's traffic to some destinations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Path<'a> {
+    pub verdict: Verdict,
+    /// It is empty if the leader does not say.
+    pub egress: &'a str,
+    /// The Egress IP, its Node, and whether that Node hosts it yet.
+    pub source: Option<IpAddr>,
+    pub egress_node: &'a str,
+    pub is_realised: bool,
+    pub port_block: u32,
+}
+
 pub struct Pod<'a> {
     pub route: &'a v1::PodRoute,
     pub is_local: bool,
-    pub verdict: Verdict,
+    /// By destination, after DNAT.
+    pub paths: Ranges<Path<'a>>,
+}
+
+impl<'a> Pod<'a> {
+    fn new(node: &str, address: IpAddr, route: &'a v1::PodRoute, exits: &BTreeMap<IpAddr, Exit>) -> Pod<'a> {
+        let verdict = |is_selected: bool, source: &str, egress_node: &str| match source.parse::<IpAddr>() {
+            _ if !is_selected => Verdict::Bypass,
+            Ok(_) if egress_node != node => Verdict::Tunnel,
+            Ok(source) if exits.contains_key(&source) => Verdict::Snat(source),
+            _ => Verdict::Drop,
+        };
+        let rest = Path {
+            verdict: verdict(route.selected, &route.source, &route.egress_node),
+            egress: &route.egress,
+            source: route.source.parse().ok(),
+            egress_node: &route.egress_node,
+            is_realised: route.realised,
+            port_block: route.port_block,
+        };
+        let prefixes = route.by_destination.iter().flat_map(|it| {
+            let path = Path {
+                verdict: verdict(!it.egress.is_empty(), &it.source, &it.egress_node),
+                egress: &it.egress,
+                source: it.source.parse().ok(),
+                egress_node: &it.egress_node,
+                is_realised: it.realised,
+                port_block: it.port_block,
+            };
+            it.destinations.iter().filter_map(move |cidr| Some((cidr.parse::<IpNet>().ok()?, path)))
+        });
+        Pod {
+            route,
+            is_local: route.node == node,
+            paths: Ranges::by_longest_prefix(Family::of(address), rest, prefixes),
+        }
+    }
+
+    /// Whether an Egress applies to any of its traffic.
+    pub fn is_selected(&self) -> bool {
+        self.paths.values().any(|path| path.verdict != Verdict::Bypass)
+    }
+
+    /// The Nodes to which some of its traffic is tunnelled. They may repeat.
+    pub fn egress_nodes(&self) -> impl Iterator<Item = &str> {
+        self.paths.values().filter(|path| path.verdict == Verdict::Tunnel).map(|path| path.egress_node)
+    }
 }
 
 pub struct Plan<'a> {
@@ -42,8 +102,6 @@ pub struct Plan<'a> {
     pub internal: Networks,
     /// The LANs that bridged Pods reach directly.
     pub lans: Vec<IpNet>,
-    /// Both of these.
-    pub near: Networks,
     pub uplinks: Vec<String>,
 }
 
@@ -55,28 +113,19 @@ impl<'a> Plan<'a> {
         network: &'a Network,
         exits: BTreeMap<IpAddr, Exit>,
     ) -> Plan<'a> {
-        let pod = |route: &'a v1::PodRoute| {
-            let verdict = match route.source.parse() {
-                _ if !route.selected => Verdict::Bypass,
-                Ok(_) if route.egress_node != node => Verdict::Tunnel,
-                Ok(source) if exits.contains_key(&source) => Verdict::Snat(source),
-                _ => Verdict::Drop,
-            };
-            Pod { route, is_local: route.node == node, verdict }
-        };
-        let pods = orders.routes.iter().map(|(address, route)| (*address, pod(route))).collect();
+        let pods =
+            orders.routes.iter().map(|(address, route)| (*address, Pod::new(node, *address, route, &exits))).collect();
         let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
         let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
         let internal: Networks = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
         let shown = network.theirs().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
-        let uplinks = uplinks(network, shown.chain(exits.values().map(|exit| exit.link)));
+        let uplinks = uplinks(network, &internal, shown.chain(exits.values().map(|exit| exit.link)));
         let is_bridge = |link| uplinks.contains(link) && network.links[link].kind == "bridge";
         let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && is_bridge(&it.link));
         let lans: Vec<_> = lans.map(|route| route.destination).collect();
-        let near = lans.iter().copied().chain(internal.all()).collect();
         let uplinks = uplinks.iter().map(|link| network.links[link].name.clone()).collect();
-        Plan { options, orders, network, exits, pods, internal, lans, near, uplinks }
+        Plan { options, orders, network, exits, pods, internal, lans, uplinks }
     }
 
     /// The link of this index, if it is an uplink and a bridge.
@@ -113,11 +162,9 @@ impl<'a> Plan<'a> {
         self.pods.iter().filter(|(_, pod)| pod.is_local).map(|(address, pod)| (*address, pod))
     }
 
-    /// The Pods whose traffic leaves from here, each with its source.
-    pub fn translated(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>, IpAddr)> {
-        self.pods.iter().filter_map(|(address, pod)| match pod.verdict {
-            Verdict::Snat(source) => Some((*address, pod, source)),
-            _ => None,
-        })
+    /// The Pods of other Nodes that have traffic which leaves from here.
+    pub fn guests(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
+        let leaves_here = |pod: &Pod| pod.paths.values().any(|path| matches!(path.verdict, Verdict::Snat(_)));
+        self.pods.iter().filter(move |(_, pod)| !pod.is_local && leaves_here(pod)).map(|(address, pod)| (*address, pod))
     }
 }

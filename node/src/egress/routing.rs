@@ -11,17 +11,23 @@ use netlink_packet_route::route::RouteHeader;
 
 use super::desired_state::DesiredState;
 use super::options::{GatewayOptions, RouteClass};
-use crate::netlink::ip::Family;
+use crate::netlink::ip::{Family, Networks};
 use crate::netlink::network::{Network, Route};
+use crate::netlink::route_link;
 use crate::netlink::routing::{MarkRule, add_route, remove_route, set_rules};
 use crate::netlink::socket::Netlink;
 use crate::netlink::tunnel::{self, Tunnel};
+
+/// The MTU of an uplink that is not known.
+const ETH_DATA_LEN: u32 = 1500;
 
 /// Where an Egress address is, and how its traffic leaves.
 #[derive(Clone, Copy)]
 pub struct Exit {
     pub link: u32,
     pub way: RouteClass,
+    /// Whether `link` is the route link. Then the traffic leaves by whichever uplink the Node's routes choose.
+    pub is_routed: bool,
 }
 
 pub struct Routing {
@@ -33,16 +39,22 @@ pub struct Routing {
 
 impl Routing {
     /// Reconciles the tunnel, routes and rules with the desired state. A failure for one address affects only that one.
+    /// `advertised_on` names the route link, if the Node advertises addresses.
     pub fn put(
         netlink: &Netlink,
         network: &mut Network,
         node: &str,
         options: &GatewayOptions,
+        advertised_on: Option<&str>,
         orders: &DesiredState,
     ) -> io::Result<Routing> {
+        if advertised_on.is_none() {
+            route_link::remove(netlink, network)?;
+        }
+        let route_link = advertised_on.map(|name| route_link::put(netlink, network, name).map_err(|it| it.to_string()));
         let tunnel =
             wanted_tunnel(network, node, options, orders).and_then(|it| Ok((it.put(netlink, network)?, it.mtu)));
-        let mut tables = Tables { netlink, network, options, routes: Vec::new(), rules: Vec::new() };
+        let mut tables = Tables { netlink, network, options, route_link, routes: Vec::new(), rules: Vec::new() };
         let tunnel = tunnel.and_then(|(link, mtu)| {
             for family in network.theirs().map(|it| Family::of(it.network.addr())).collect::<BTreeSet<_>>() {
                 tables.fill(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
@@ -61,7 +73,12 @@ fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders
     let listed = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
     let found = listed.iter().find_map(|local| {
         let address = network.theirs().find(|it| it.network.addr() == *local)?;
-        Some((*local, network.links.get(&address.link)?.mtu))
+        let link = network.links.get(&address.link)?;
+        // On a Node with unnumbered uplinks, the address is on a link that carries nothing.
+        let is_virtual = link.flags.contains(LinkFlags::Loopback) || link.kind == "dummy";
+        let outward = network.main_routes.iter().filter(|it| is_virtual && it.destination.prefix_len() == 0);
+        let least = outward.filter_map(|it| Some(network.links.get(&it.link)?.mtu)).min();
+        Some((*local, least.unwrap_or(if is_virtual { link.mtu.min(ETH_DATA_LEN) } else { link.mtu })))
     });
     let why =
         || format!("the tunnel has no local endpoint: no interface has any of the Node's status.addresses {listed:?}");
@@ -74,7 +91,12 @@ fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders
     Ok(Tunnel { vni, port, local, mac: tunnel::mac(node), mtu, peers: peers.collect() })
 }
 
-/// The link that an address of a pool belongs on.
+/// Whether an address of a pool is routed, if the Node advertises addresses.
+pub fn is_on_no_lan(network: &Network, address: IpAddr, gateway: Option<IpNet>) -> bool {
+    gateway.is_none() && !network.theirs().any(|it| it.network.contains(&address))
+}
+
+/// The link that an address of a pool belongs on, unless it is routed.
 pub fn link_for(
     network: &Network,
     options: &GatewayOptions,
@@ -85,18 +107,31 @@ pub fn link_for(
         (Some(near), _) => Ok(near.link),
         (None, Some(name)) => network.link_named(name).ok_or(format!("interface {name} does not exist")),
         (None, None) => gateway.and_then(|it| network.route_to(it.addr())).map(|route| route.link).ok_or(format!(
-            "no interface is on the subnet of {address}: set the pool's subnetInfo, or the agent's --egress-interface"
+            "no interface is on the subnet of {address}: set the pool's subnetInfo, select the Node by a BGPPolicy, or \
+             set the agent's --egress-route-link or --egress-interface"
         )),
     }
 }
 
+/// Whether a route has destinations outside the cluster.
+pub fn leaves_cluster(route: &Route, internal: &Networks) -> bool {
+    let ends = [route.destination.network(), route.destination.broadcast()];
+    route.destination.prefix_len() == 0 || !ends.into_iter().all(|it| internal.contains(it))
+}
+
 /// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless something shows otherwise.
-pub fn uplinks(network: &Network, shown: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
+pub fn uplinks(network: &Network, internal: &Networks, shown: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
     let outward = network.links.iter().filter(|(_, link)| !matches!(&*link.kind, "bridge" | "veth" | "dummy"));
-    let outward = outward.flat_map(|(index, link)| link.master.into_iter().chain([*index]));
-    let outward = outward.filter(|link| network.theirs().any(|it| it.link == *link));
-    let routed = network.main_routes.iter().filter(|route| route.destination.prefix_len() == 0).map(|route| route.link);
-    let all = outward.chain(routed).chain(network.ours().map(|it| it.link)).chain(shown);
+    let outward: BTreeSet<_> = outward.flat_map(|(index, link)| link.master.into_iter().chain([*index])).collect();
+    let numbered = network.theirs().map(|it| it.link).filter(|link| outward.contains(link));
+    // An unnumbered link has only its routes to show. A host route without a gateway may be that of an unknown Pod.
+    let shows_uplink = |Route { destination, gateway, link, .. }: &Route| match gateway {
+        _ if destination.prefix_len() == 0 => true,
+        Some(_) => outward.contains(link) || network.links.get(link).is_some_and(|it| it.kind == "veth"),
+        None => outward.contains(link) && destination.prefix_len() < destination.max_prefix_len(),
+    };
+    let routed = network.main_routes.iter().filter(|it| shows_uplink(it) && leaves_cluster(it, internal));
+    let all = numbered.chain(routed.map(|route| route.link)).chain(network.ours().map(|it| it.link)).chain(shown);
     all.filter(|index| network.links.get(index).is_some_and(|link| !link.flags.contains(LinkFlags::Loopback))).collect()
 }
 
@@ -105,6 +140,8 @@ struct Tables<'a> {
     netlink: &'a Netlink,
     network: &'a Network,
     options: &'a GatewayOptions,
+    /// The route link of a Node that advertises addresses, or why it is missing.
+    route_link: Option<Result<u32, String>>,
     routes: Vec<Route>,
     rules: Vec<MarkRule>,
 }
@@ -113,17 +150,20 @@ impl Tables<'_> {
     fn exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, String> {
         let (network, gateway) = (self.network, assignment.gateway.parse::<IpNet>().ok());
         match (network.theirs().find(|it| it.network.addr() == address), assignment.epoch) {
-            (Some(own), 0) => return Ok(Exit { link: own.link, way: RouteClass::DIRECT }),
+            (Some(own), 0) => return Ok(Exit { link: own.link, way: RouteClass::DIRECT, is_routed: false }),
             (None, 0) => return Err("the IP is no longer on any interface".to_owned()),
             (Some(_), _) => return Err("another program has added the IP to an interface of this Node".to_owned()),
             (None, _) => {}
         }
+        if let Some(link) = self.route_link.clone().filter(|_| is_on_no_lan(network, address, gateway)) {
+            return Ok(Exit { link: link?, way: RouteClass::DIRECT, is_routed: true });
+        }
         let link = link_for(network, self.options, address, gateway)?;
-        let Some(gateway) = gateway else { return Ok(Exit { link, way: RouteClass::DIRECT }) };
+        let Some(gateway) = gateway else { return Ok(Exit { link, way: RouteClass::DIRECT, is_routed: false }) };
         let way = self.way(link, gateway).ok_or("the agent's --mark-mask has too few bits for another gateway")?;
         self.fill(way, link, gateway)
             .map_err(|error| format!("cannot route through gateway {}: {error}", gateway.addr()))?;
-        Ok(Exit { link, way })
+        Ok(Exit { link, way, is_routed: false })
     }
 
     /// The way that leads to this gateway already, or else one that is free.

@@ -9,12 +9,15 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use holdfast_api::pace::Pace;
+use holdfast_api::topology::Parts;
 use holdfast_api::v1::peer_message::Kind;
 use holdfast_api::v1::{self, PeerMessage};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep_until;
 use tracing::{info, warn};
 
+use super::advertiser::Permits;
 use super::data_plane::Event;
 use super::desired_state::by_address;
 use super::failpoints::Failpoints;
@@ -27,20 +30,21 @@ use super::state::State;
 use super::streams::Leader;
 use super::witness::Witness;
 
-/// The longest time between two heartbeats. A lease lasts for at least six.
-const HEARTBEAT: Duration = Duration::from_millis(500);
 const PROBE: Duration = Duration::from_secs(1);
 /// How long an agent that is to stop waits for the leader's farewell.
 const FAREWELL: Duration = Duration::from_secs(4);
+/// How much longer an idle agent waits for an answer. It has no lease to lose, and a new connection would only add a TLS
+/// handshake to the work of a busy leader.
+const IDLE_PATIENCE: Duration = Duration::from_secs(6);
 /// After the kernel has refused so many transactions in a row, the Node says that it cannot host addresses.
 const REFUSED_MAX: u32 = 3;
 
 /// The one stream that the agent obeys. What it reports there, it reports after it has left all others.
 struct Stream {
     leader: Leader,
-    /// The last order that has come, and when.
+    pace: Pace,
+    /// The last order that has come.
     received: OrderId,
-    heard: Instant,
     /// The last order that the fence obeys. It is 0 until a grant has revoked whatever longer lease was in effect.
     obeyed: u64,
     has_reported: bool,
@@ -70,6 +74,9 @@ pub struct LeaderSession {
     failpoints: Failpoints,
     stream: Option<Stream>,
     streams: u64,
+    topology: Parts,
+    /// Set if the last grant has made the agent idle: until when that counts in place of a lease.
+    idle_until: Option<Instant>,
     /// The data plane's part of the next report.
     standing: Standing,
     /// Orders for the data plane that wait for the fence.
@@ -87,30 +94,32 @@ pub struct LeaderSession {
 
 impl LeaderSession {
     pub fn new(
-        node: String,
         options: GatewayOptions,
         mut fence: Fence,
         witness: Witness,
+        peers: Peers,
         plane: Sender<Event>,
         state: Arc<State>,
         failpoints: Failpoints,
-    ) -> io::Result<LeaderSession> {
+    ) -> LeaderSession {
         // This lets it renew a predecessor's lease during an outage.
         if let Some(usual) = witness.lease() {
             fence.set_lengths(Lengths { usual, restart: options.restart_lease });
         }
-        Ok(LeaderSession {
-            node,
+        LeaderSession {
+            node: witness.node().to_owned(),
             options,
             fence,
             witness,
-            peers: Peers::open()?,
+            peers,
             probes: Probes::default(),
             plane,
             state,
             failpoints,
             stream: None,
             streams: 0,
+            topology: Parts::default(),
+            idle_until: None,
             standing: Standing::default(),
             orders: Vec::new(),
             stopping: None,
@@ -118,14 +127,14 @@ impl LeaderSession {
             has_farewell: false,
             is_leased: true,
             refused: None,
-        })
+        }
     }
 
     /// Ends after `stop` has named the last lease, or when another thread has failed.
-    pub async fn run(mut self, mut inputs: Inputs) -> io::Result<()> {
+    pub async fn run(mut self, mut inputs: Inputs, mut permits: Permits) -> io::Result<()> {
         let (mut heartbeat, mut probe) = (Instant::now(), Instant::now());
         while self.stopping.is_none_or(|(since, _)| since.elapsed() < FAREWELL) {
-            let lapse = self.fence.lease_end().filter(|_| self.is_leased);
+            let lapse = self.fence.lease_end().filter(|_| self.is_leased && !self.is_idle());
             let order = async {
                 if let Some(stream) = &mut self.stream { stream.leader.order().await } else { pending().await }
             };
@@ -151,8 +160,8 @@ impl LeaderSession {
                     Ok(true)
                 }
                 () = sleep_until(heartbeat.into()) => {
-                    heartbeat = Instant::now() + self.lease().map_or(HEARTBEAT, |lease| HEARTBEAT.min(lease / 6));
-                    self.tick().map(|()| true)
+                    heartbeat = Instant::now() + Pace::heartbeat(self.lease().unwrap_or(Duration::MAX));
+                    self.tick().map(|()| self.is_heartbeat_due())
                 }
                 () = sleep_until(lapse.unwrap_or(heartbeat).into()), if lapse.is_some() => Ok(false),
                 order = order => order.map(|order| self.take(order)),
@@ -167,12 +176,13 @@ impl LeaderSession {
                 }
             };
             self.obey();
+            permits.follow(&self.fence);
             if self.has_farewell && self.fence.is_written() {
                 return Ok(());
             }
             let result = reports_now.and_then(|now| if now { self.beat() } else { Ok(()) });
             let mut readings = self.state.readings();
-            readings.lease_end = self.fence.lease_end();
+            (readings.lease_end, readings.idle_until) = (self.fence.lease_end(), self.idle_until);
             if let Err(why) = result {
                 if readings.refusal.as_ref() != Some(&why) {
                     warn!(why, "lost the stream to the leader");
@@ -188,14 +198,25 @@ impl LeaderSession {
         self.fence.lengths().map(|it| it.usual)
     }
 
+    /// Whether the Node needs no lease.
+    fn is_idle(&self) -> bool {
+        self.idle_until.is_some() && self.fence.carried().is_empty()
+    }
+
+    fn is_heartbeat_due(&self) -> bool {
+        let idle_until = self.stream.as_ref().and_then(|stream| stream.pace.idle_until());
+        self.stopping.is_some() || idle_until.is_none_or(|until| until <= Instant::now())
+    }
+
     fn follow(&mut self, leader: Leader) {
         let restart = self.options.restart_lease.min(leader.restart_lease.unwrap_or(Duration::MAX));
         self.fence.set_lengths(Lengths { usual: leader.lease, restart });
+        drop(self.plane.send(Event::LeaseLength(leader.lease)));
         self.streams += 1;
         self.stream = Some(Stream {
+            pace: Pace::new(leader.lease, Instant::now()),
             leader,
             received: OrderId { stream: self.streams, number: 0 },
-            heard: Instant::now(),
             obeyed: 0,
             has_reported: false,
             has_granted: false,
@@ -239,9 +260,8 @@ impl LeaderSession {
         if !self.witness.has_leader(now) && self.fence.lease_end().is_some_and(|end| now < end && end < now + lease) {
             self.renew_without_leader(lease);
         }
-        // A new connection is sooner than TCP's next attempt on the old one. The first order may wait for the ledger.
-        let patience = |stream: &Stream| if stream.has_granted { lease / 2 } else { lease.max(FAREWELL) };
-        if self.stream.as_ref().is_some_and(|stream| now > stream.heard + patience(stream)) {
+        let patience = if self.is_idle() { IDLE_PATIENCE } else { Duration::ZERO };
+        if self.stream.as_ref().is_some_and(|stream| now > stream.pace.deadline() + patience) {
             return Err("the leader is not responding".to_owned());
         }
         Ok(())
@@ -249,7 +269,7 @@ impl LeaderSession {
 
     fn renew_without_leader(&mut self, lease: Duration) {
         let asks = self.options.asks_witnesses && !self.fence.carried().is_empty();
-        if !(asks || self.options.keeps_without_quorum) {
+        if self.is_idle() || !(asks || self.options.keeps_without_quorum) {
             return;
         }
         let Ok(Some(key)) = self.fence.arm(false) else { return };
@@ -347,6 +367,7 @@ impl LeaderSession {
         };
         if !std::mem::replace(&mut stream.has_reported, true) {
             (witness.sets, report.routes) = (self.witness.sets().to_vec(), self.state.readings().routes.clone());
+            report.topology_digests = self.topology.digests();
         }
         Some(v1::NodeReport { witness: Some(witness), ..report })
     }
@@ -355,11 +376,15 @@ impl LeaderSession {
     fn take(&mut self, mut order: v1::NodeOrder) -> bool {
         let Some(stream) = &mut self.stream else { return false };
         self.failpoints.reach("answered");
-        (stream.received.number, stream.heard) = (std::mem::take(&mut order.number), Instant::now());
+        let now = Instant::now();
+        stream.pace.hear(&order, now);
+        self.topology.join(&mut order);
+        stream.received.number = std::mem::take(&mut order.number);
         let (lease, is_farewell) = (std::mem::take(&mut order.lease), std::mem::take(&mut order.farewell));
         if lease != 0 {
             stream.grant = Some((lease, is_farewell));
-            self.witness.note_grant(stream.leader.lease, stream.heard);
+            self.witness.note_grant(stream.leader.lease, now);
+            self.idle_until = (std::mem::take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());
         }
         if let Some(all) = &order.assignments {
             let carried: Epochs = by_address(&all.items, |it| &it.address).map(|(at, it)| (at, it.epoch)).collect();
@@ -399,7 +424,10 @@ impl LeaderSession {
         if self.fence.is_written() {
             self.orders.drain(..).for_each(|order| drop(self.plane.send(order)));
         }
-        let is_leased = self.fence.is_inherited() || self.fence.lease_end().is_some_and(|end| Instant::now() < end);
+        // The data plane of an idle agent has nothing to withdraw, and is spared two passes for each heartbeat.
+        let is_leased = self.is_idle()
+            || self.fence.is_inherited()
+            || self.fence.lease_end().is_some_and(|end| Instant::now() < end);
         if std::mem::replace(&mut self.is_leased, is_leased) != is_leased {
             if !is_leased && !self.fence.carried().is_empty() {
                 warn!("the lease expired; the kernel now drops packets from this Node's Egress IPs");

@@ -5,20 +5,21 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use holdfast_api::v1;
+use prost::Message;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::claims::Claims;
-use super::plan::{Plan, Verdict};
+use super::plan::Plan;
 use super::state::State;
 use crate::netlink::network::Network;
 use crate::netlink::nft::Count;
 
 /// The most addresses of its own that a Node reports.
 const OWN_MAX: usize = 512;
-/// The most routes that it reports to a new leader. A heartbeat must stay below 4 MiB.
-const ROUTES_MAX: usize = 10_000;
+/// The most bytes of routes that it reports to a new leader. A heartbeat must stay below 4 MiB.
+const ROUTES_MAX: usize = 3 << 19;
 /// How many Nodes it probes besides those that it sends traffic to, so that a broken tunnel is known before it is used.
-const NEIGHBOURS: usize = 3;
+pub const NEIGHBOURS: usize = 3;
 
 /// Names an order among those of all streams.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -53,11 +54,19 @@ impl Reporter {
         let nodes = &plan.orders.nodes;
         let later = nodes.range::<str, _>((Excluded(node), Unbounded)).map(|(name, _)| name);
         let neighbours = later.chain(nodes.keys().take_while(|name| name.as_str() < node)).take(NEIGHBOURS);
-        let tunnelled = plan.local_pods().filter(|(_, pod)| pod.verdict == Verdict::Tunnel);
-        self.next.peers = tunnelled.map(|(_, pod)| &pod.route.egress_node).chain(neighbours).cloned().collect();
+        let egress_nodes = plan.local_pods().flat_map(|(_, pod)| pod.egress_nodes()).map(str::to_owned);
+        self.next.peers = egress_nodes.chain(neighbours.cloned()).collect();
         self.next.applied = applied;
-        let selected = plan.pods.values().filter(|pod| pod.route.selected);
-        self.state.readings().routes = selected.take(ROUTES_MAX).map(|pod| pod.route.clone()).collect();
+        let selected = plan.pods.values().filter(|pod| pod.is_selected()).scan(0, |bytes, pod| {
+            let mut route = pod.route.clone();
+            // Of another Node's Pod, the leader reads only sources and ports. Its CIDRs would crowd out other Pods.
+            for by_destination in route.by_destination.iter_mut().filter(|_| !pod.is_local) {
+                by_destination.destinations = Vec::new();
+            }
+            *bytes += route.encoded_len();
+            (*bytes <= ROUTES_MAX).then_some(route)
+        });
+        self.state.readings().routes = selected.collect();
         let pods = plan.local_pods().map(|(address, pod)| (address, pod.route.pod_uid.clone()));
         self.state.pods.send_replace(Some(pods.collect()));
     }

@@ -34,6 +34,8 @@ pub(super) struct Readings {
     /// The UID of the Pod that has each address, in tables that were written without a leader.
     pub restored: HashMap<IpAddr, String>,
     pub lease_end: Option<Instant>,
+    /// Set while the agent is idle: until when it is ready without a lease.
+    pub idle_until: Option<Instant>,
     /// Why the last attempt at a session failed.
     pub refusal: Option<String>,
     /// Why this Node cannot host Egress IPs.
@@ -84,7 +86,7 @@ impl State {
     pub fn trouble(&self) -> Option<String> {
         let has_pods = self.pods.borrow().is_some();
         let readings = self.readings();
-        let unleased = readings.lease_end.is_none_or(|end| end <= Instant::now()).then(|| {
+        let unleased = readings.lease_end.max(readings.idle_until).is_none_or(|end| end <= Instant::now()).then(|| {
             format!(
                 "the Egress gateway has no lease: {}",
                 readings.refusal.as_deref().unwrap_or("no leader is reachable")

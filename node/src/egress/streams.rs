@@ -1,8 +1,9 @@
 //! Keeps a stream open to a replica, so that the session resumes as soon as that replica is elected.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use holdfast_api::pace::reconnect_pause;
 use holdfast_api::v1::session_request::Request;
 use holdfast_api::v1::session_response::Response;
 use holdfast_api::v1::{AgentId, NodeOrder, NodeReport, SessionRequest, SessionResponse};
@@ -13,9 +14,10 @@ use tonic::{Code, Status, Streaming};
 use super::state::State;
 use crate::controller::Replicas;
 
-/// The pause before a stream is opened again, and the one after a replica has refused it.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The least pause after a replica has refused a stream.
 const REFUSED: Duration = Duration::from_secs(1);
+/// The longest pause of an agent that has no lease to keep.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// The most reports that wait to be sent.
 const UNSENT_MAX: usize = 64;
 
@@ -46,16 +48,29 @@ impl Leader {
 }
 
 pub async fn keep_open(replicas: Replicas, agent: AgentId, leaders: mpsc::Sender<Leader>, state: Arc<State>) {
+    let mut failing_since = None;
     loop {
         let (in_use, dropped) = oneshot::channel();
-        let mut pause = PAUSE;
+        let (mut pause, began) = (Duration::ZERO, Instant::now());
         match open(&replicas, &agent, in_use).await {
             Ok(leader) => drop((leaders.send(leader).await.is_ok(), dropped.await)),
             Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) => {}
             Err(status) => (state.readings().refusal, pause) = (Some(status.message().to_owned()), REFUSED),
         }
-        tokio::time::sleep(pause).await;
+        // A stream that has waited long for a follower to lead was no failure.
+        failing_since = failing_since.filter(|_| began.elapsed() < BACKOFF_MAX).or(Some(Instant::now()));
+        let (is_idle, is_new) = {
+            let readings = state.readings();
+            (readings.idle_until.is_some(), readings.lease_end.is_none() && !readings.has_inherited)
+        };
+        let backoff = failing_since.filter(|_| is_new).map_or(Duration::ZERO, |since| backoff(since.elapsed()));
+        tokio::time::sleep(pause.max(backoff).max(reconnect_pause(is_idle))).await;
     }
+}
+
+/// Each attempt costs a TLS handshake, and thousands of new agents may be refused or time out at once.
+fn backoff(failing_for: Duration) -> Duration {
+    (failing_for / 2).min(BACKOFF_MAX).mul_f64(rand::random_range(0.5..1.0))
 }
 
 async fn open(replicas: &Replicas, agent: &AgentId, in_use: oneshot::Sender<()>) -> Result<Leader, Status> {

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
 
 use super::checks::sysctl;
 use super::fence;
 use super::plan::Plan;
-use super::ruleset::{self, BRIDGE, INET, TUNNEL};
+use super::ruleset::{self, BRIDGE, Claimed, INET, TUNNEL};
 use super::state::State;
 use crate::netlink::conntrack;
 use crate::netlink::nft::{self, Present, Transaction};
@@ -19,13 +18,15 @@ pub fn fence_checks(netlink: &Netlink) -> io::Result<Present> {
 }
 
 /// Commits what differs, if anything does. Returns whether the table that steers Pods was missing.
-pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &BTreeSet<IpAddr>) -> io::Result<bool> {
+pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &Claimed) -> io::Result<bool> {
     let mut transaction = Transaction::begin();
     let checks = fence_checks(netlink)?;
     if checks.is_empty() {
         transaction.declare(&fence::closed());
     }
-    transaction.update(&fence::checks(&plan.fenced(), &plan.uplinks), &checks);
+    let fenced = plan.fenced();
+    transaction.update(&fence::checks(&fenced, &plan.uplinks), &checks);
+    fence::arp::update(&mut transaction, netlink, &fenced, &plan.uplinks)?;
     let inet = Present::read(netlink, INET)?;
     let known: BTreeSet<_> = inet.addresses("pods").map(|(pod, _)| pod).collect();
     let new_pods = || plan.local_pods().map(|(pod, _)| pod).filter(|pod| !known.contains(pod));

@@ -8,16 +8,21 @@ use std::{io, thread};
 use holdfast_api::v1::AgentId;
 use tokio::sync::{mpsc, oneshot};
 
+use super::advertiser::Advertiser;
+use super::claims::Claims;
 use super::cold_start::ColdStart;
 use super::data_plane::{DataPlane, Event};
 use super::failpoints::Failpoints;
 use super::fence::Fence;
 use super::options::GatewayOptions;
+use super::peers::Peers;
 use super::session::{Inputs, LeaderSession};
 use super::state::State;
 use super::streams::keep_open;
 use super::witness::Witness;
 use crate::controller::Replicas;
+use crate::netlink::network::Network;
+use crate::netlink::socket::Netlink;
 use crate::netlink::{monitor, neighbours};
 
 /// Runs the gateway until `stop` names the lease that it is to leave behind, and the leader has answered that.
@@ -39,14 +44,18 @@ pub async fn run(
         check_fence();
         changed.send(Event::KernelChanged).is_ok()
     })?;
-    let (node, failpoints) = (agent.node.clone(), Failpoints(run_dir));
+    let peers_changed = to_plane.clone();
+    let (advertiser, permits, advertising) =
+        Advertiser::start(&options, &run_dir, &fence, move || drop(peers_changed.send(Event::KernelChanged)))?;
+    let claims = Claims::inherit(fence.carried(), &Network::read(&Netlink::route()?)?, &options, advertiser);
+    let failpoints = Failpoints(run_dir);
     let plane = DataPlane::open(
-        node.clone(),
+        agent.node.clone(),
         options.clone(),
         state.clone(),
         failpoints.clone(),
         cold_start,
-        fence.carried(),
+        claims,
         to_session,
     )?;
     let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events))?;
@@ -58,13 +67,13 @@ pub async fn run(
             let replica = Replicas { endpoints: vec![endpoint.clone()], ..replicas.clone() };
             tokio::spawn(keep_open(replica, agent.clone(), welcomed.clone(), state.clone()));
         }
-        let session = LeaderSession::new(node, options, fence, witness, orders, state, failpoints)?;
-        session.run(Inputs { leaders, standings, written, stop: told_stop }).await
+        let session = LeaderSession::new(options, fence, witness, Peers::open()?, orders, state, failpoints);
+        session.run(Inputs { leaders, standings, written, stop: told_stop }, permits).await
     };
     thread::Builder::new().name("session".to_owned()).spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let result = runtime.and_then(|runtime| runtime.block_on(session));
-        drop((to_plane.send(Event::Stop), plane.join(), tell_end.send(result)));
+        drop((to_plane.send(Event::Stop), plane.join(), advertising.join(), tell_end.send(result)));
     })?;
     let ended = tokio::select! {
         ended = &mut ended => ended,

@@ -58,6 +58,10 @@ impl Witness {
         Ok(())
     }
 
+    pub fn node(&self) -> &str {
+        &self.node
+    }
+
     pub fn sets(&self) -> &[WitnessSet] {
         &self.config.sets
     }

@@ -19,10 +19,8 @@ use crate::controller::{Controller, DETACH_MAX, Undone};
 use crate::files;
 use crate::health::Health;
 
-/// The pause between two heartbeats. The leader takes an agent for gone after three.
-const HEARTBEAT: Duration = Duration::from_secs(3);
 /// How often the ledger's list is asked for, even if it is as long as the journal.
-const LIST: Duration = Duration::from_mins(1);
+pub const LIST: Duration = Duration::from_mins(1);
 
 /// Why the agent is not ready.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +54,7 @@ impl JournalSync {
             if result.is_ok() && self.installation.task == Task::Uninstall {
                 return info!("uninstalled");
             }
-            drop(timeout(HEARTBEAT, bell.recv(&mut [0])).await);
+            drop(timeout(self.group.pause(), bell.recv(&mut [0])).await);
             while bell.try_recv(&mut [0]).is_ok() {}
         }
     }

@@ -55,6 +55,14 @@ pub fn from_octets(octets: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(octets).map(IpAddr::from).or_else(v6).ok()
 }
 
+/// The first address behind a network, unless it reaches to the end.
+pub fn behind(network: IpNet) -> Option<IpAddr> {
+    match network.broadcast() {
+        IpAddr::V4(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V4(it.into())),
+        IpAddr::V6(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V6(it.into())),
+    }
+}
+
 /// A set of addresses, as networks in order that do not overlap.
 #[derive(Clone, Debug, Default)]
 pub struct Networks(Vec<IpNet>);

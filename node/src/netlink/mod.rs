@@ -4,13 +4,16 @@
 //! | file | is |
 //! |---|---|
 //! | `ip` | helpers for IPv4 and IPv6 addresses |
+//! | `ranges` | longest prefix matches |
 //! | `socket` | the netlink socket |
 //! | `nft` | nftables |
 //! | `conntrack` | conntrack entries |
 //! | `tickle` | TCP tickle ACKs |
+//! | `next_hops` | the links and gateways of a route |
 //! | `network` | the current links, addresses and routes |
 //! | `routing` | the agent's own addresses, routes and rules |
 //! | `tunnel` | the VXLAN link |
+//! | `route_link` | the link for addresses that are advertised as routes |
 //! | `neighbours` | a listener for ARP and NDP address claims |
 //! | `frames` | frames of the agent's own protocol |
 //! | `monitor` | netlink change notifications |
@@ -21,7 +24,10 @@ pub mod ip;
 pub mod monitor;
 pub mod neighbours;
 pub mod network;
+mod next_hops;
 pub mod nft;
+pub mod ranges;
+pub mod route_link;
 pub mod routing;
 pub mod socket;
 pub mod tickle;

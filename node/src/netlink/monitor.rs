@@ -4,21 +4,27 @@ use std::io::{self, ErrorKind};
 use std::thread;
 
 use netlink_packet_core::NetlinkBuffer;
+use netlink_packet_route::address::AddressFlags;
 use netlink_packet_route::route::RouteHeader;
 use netlink_sys::{Socket, protocols};
+use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 
-use super::network::PROTOCOL;
+use super::network::{IFA_PROTO, PROTOCOL};
 use super::socket::Attributes;
 
 /// `RTNLGRP_LINK` and `RTNLGRP_NEIGH`, and for each family `IFADDR`, `ROUTE`, `RULE` and `NETCONF`.
 const ROUTE_GROUPS: [u32; 10] = [1, 3, 5, 7, 8, 9, 11, 19, 24, 25];
 const NFNLGRP_NFTABLES: u32 = 7;
+const RTM_NEWADDR: u16 = 20;
 const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
 const RTM_NEWNEIGH: u16 = 28;
 const RTM_DELNEIGH: u16 = 29;
 const RTM_GETNEIGH: u16 = 30;
 const NUD_PERMANENT: u16 = 0x80;
+const IFA_FLAGS: u16 = 8;
+/// This holds the renewals of thousands of addresses. An overrun would count as a change.
+const RECEIVE_BUFFER: usize = 4 << 20;
 /// Tables, chains, rules, sets and elements all have their table's name as this attribute.
 const NFTA_TABLE_NAME: u16 = 1;
 
@@ -30,6 +36,7 @@ pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Res
     ] {
         let (mut socket, changed) = (Socket::new(protocol)?, changed.clone());
         socket.bind_auto()?;
+        set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER)?;
         groups.iter().try_for_each(|group| socket.add_membership(*group))?;
         thread::Builder::new().name("monitor".to_owned()).spawn(move || {
             let mut datagram = Vec::with_capacity(64 << 10);
@@ -60,6 +67,7 @@ fn messages(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 /// A routing daemon's routes and the neighbour cache change all the time.
 fn concerns_routing(kind: u16, payload: &[u8]) -> bool {
     match kind {
+        RTM_NEWADDR => !is_advertised(Attributes(payload.get(8..).unwrap_or_default())),
         RTM_NEWROUTE | RTM_DELROUTE => RouteHeader::parse(payload)
             .is_ok_and(|route| u8::from(route.protocol) == PROTOCOL || route.destination_prefix_length == 0),
         // The tunnel's peers are permanent.
@@ -67,6 +75,12 @@ fn concerns_routing(kind: u16, payload: &[u8]) -> bool {
         RTM_NEWNEIGH | RTM_GETNEIGH => false,
         _ => true,
     }
+}
+
+/// The agent renews such an address several times in each lease.
+fn is_advertised(address: Attributes) -> bool {
+    let flags = address.array(IFA_FLAGS).map_or(0, u32::from_ne_bytes);
+    address.array(IFA_PROTO) == Some([PROTOCOL]) && flags & AddressFlags::Noprefixroute.bits() == 0
 }
 
 fn concerns_tables(_: u16, payload: &[u8]) -> bool {

@@ -11,6 +11,7 @@ use netlink_packet_route::link::{LinkFlags, LinkHeader, LinkMessage};
 use netlink_packet_route::route::{RouteFlags, RouteHeader, RouteMessage, RouteType};
 
 use super::ip::{Family, Mac, from_octets};
+use super::next_hops::NextHops;
 use super::socket::{Attributes, Netlink};
 
 /// The protocol number that marks addresses, routes and rules as the agent's own.
@@ -26,10 +27,8 @@ const IFLA_IFALIAS: u16 = 20;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
-const IFA_PROTO: u16 = 11;
+pub(super) const IFA_PROTO: u16 = 11;
 const RTA_DST: u16 = 1;
-const RTA_OIF: u16 = 4;
-const RTA_GATEWAY: u16 = 5;
 const RTA_TABLE: u16 = 15;
 
 pub struct Link {
@@ -53,6 +52,7 @@ pub struct Address {
     pub seconds_left: u32,
 }
 
+/// A multipath route is one of these for each next hop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     pub table: u32,
@@ -72,9 +72,10 @@ impl Network {
     pub fn read(netlink: &Netlink) -> io::Result<Network> {
         let links = Network::links(netlink)?;
         let addresses = netlink.dump("listing addresses", GetAddress(AddressMessage::default()), address)?;
-        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), route)?;
+        let hops = NextHops::read(netlink);
+        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), |it| route(it, &hops))?;
         let (main_routes, our_routes) =
-            routes.into_iter().partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
+            routes.into_iter().flatten().partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
         Ok(Network { links, addresses, main_routes, our_routes })
     }
 
@@ -137,18 +138,16 @@ fn address(payload: &[u8]) -> Option<Address> {
     })
 }
 
-fn route(payload: &[u8]) -> Option<Route> {
+fn route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
     let (header, attributes) = (RouteHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
     let counts = header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
     let family = Family::from_netlink(header.address_family).filter(|_| counts && header.kind == RouteType::Unicast)?;
-    let address = |kind| from_octets(attributes.get(kind)?.0);
-    let destination = address(RTA_DST).unwrap_or(family.everything().addr());
-    Some(Route {
-        table: u32::from_ne_bytes(attributes.array(RTA_TABLE)?),
-        destination: IpNet::new(destination, header.destination_prefix_length).ok()?,
-        gateway: address(RTA_GATEWAY),
-        link: u32::from_ne_bytes(attributes.array(RTA_OIF)?),
-    })
     // What the kernel has learnt of a path's MTU is listed like a route.
-    .filter(|_| !header.flags.contains(RouteFlags::Cloned))
+    if header.flags.contains(RouteFlags::Cloned) {
+        return None;
+    }
+    let first = attributes.get(RTA_DST).and_then(|it| from_octets(it.0)).unwrap_or(family.everything().addr());
+    let destination = IpNet::new(first, header.destination_prefix_length).ok()?;
+    let table = u32::from_ne_bytes(attributes.array(RTA_TABLE)?);
+    Some(hops.of(attributes).into_iter().map(|(link, gateway)| Route { table, destination, gateway, link }).collect())
 }

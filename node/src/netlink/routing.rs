@@ -1,6 +1,6 @@
 //! The agent's own addresses, routes and rules.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
@@ -26,18 +26,31 @@ const FRA_PROTOCOL: u16 = 21;
 
 /// Adds or renews an address that the Node never chooses as its own source.
 pub fn put_address(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
+    put(netlink, link, address, seconds, AddressFlags::Nodad | AddressFlags::Noprefixroute)
+}
+
+/// The same for a routing daemon, which may ignore an address that asks for no prefix route.
+pub fn put_advertised_address(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
+    put(netlink, link, address, seconds, AddressFlags::Nodad)
+}
+
+fn put(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32, flags: AddressFlags) -> io::Result<()> {
     let (mut message, mut lifetimes) = (address_message(link, address), CacheInfo::default());
     lifetimes.ifa_valid = seconds;
     message.attributes.extend([
         AddressAttribute::CacheInfo(lifetimes),
-        AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute),
+        AddressAttribute::Flags(flags),
         AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)),
     ]);
     netlink.request(format!("adding {address}"), NLM_F_CREATE | NLM_F_REPLACE, NewAddress(message))
 }
 
+/// The address may have expired already.
 pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Result<()> {
-    netlink.request(format!("removing {address}"), 0, DelAddress(address_message(link, address)))
+    match netlink.request(format!("removing {address}"), 0, DelAddress(address_message(link, address))) {
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => Ok(()),
+        result => result,
+    }
 }
 
 fn address_message(link: u32, address: IpAddr) -> AddressMessage {

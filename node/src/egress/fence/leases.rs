@@ -22,9 +22,31 @@ struct Arming {
     is_for_restart: bool,
 }
 
-pub struct Leases {
+/// The sets `armed` and `granted`.
+pub trait Slots: Send {
+    fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()>;
+    /// What is left of each timer, and the slots that have a grant.
+    fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)>;
+}
+
+struct Nftables {
     socket: FrameSocket,
     netlink: Netlink,
+}
+
+impl Slots for Nftables {
+    fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
+        self.socket.send([0; 6], &command.frame(secret, slot))
+    }
+
+    fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
+        let armed = nft::look_up(&self.netlink, TABLE, "armed", SLOTS)?;
+        Ok((armed, nft::look_up(&self.netlink, TABLE, "granted", SLOTS)?.into_keys().collect()))
+    }
+}
+
+pub struct Leases {
+    slots: Box<dyn Slots>,
     /// By slot. A slot that is armed again forgets its key, so a grant matches only its own arming.
     armings: BTreeMap<u32, Arming>,
     last_key: u32,
@@ -35,8 +57,11 @@ pub struct Leases {
 
 impl Leases {
     pub fn open() -> io::Result<Leases> {
-        let (socket, netlink) = (FrameSocket::open("lo")?, Netlink::netfilter()?);
-        let mut leases = Leases { socket, netlink, armings: BTreeMap::new(), last_key: 0, granted: vec![], end: None };
+        Leases::of(Box::new(Nftables { socket: FrameSocket::open("lo")?, netlink: Netlink::netfilter()? }))
+    }
+
+    pub fn of(slots: Box<dyn Slots>) -> io::Result<Leases> {
+        let mut leases = Leases { slots, armings: BTreeMap::new(), last_key: 0, granted: vec![], end: None };
         leases.read().map(|_| leases)
     }
 
@@ -57,7 +82,7 @@ impl Leases {
         let slot = SLOTS.filter(|slot| !self.granted.contains(slot)).min_by_key(age).unwrap_or_default();
         let (at, command) = (Instant::now(), if is_for_restart { Command::ArmForRestart } else { Command::Arm });
         self.armings.remove(&slot);
-        self.socket.send([0; 6], &command.frame(secret, slot))?;
+        self.slots.command(secret, command, slot)?;
         if self.read()?.get(&slot).is_none_or(|left| *left > length + TICK) || self.granted.contains(&slot) {
             return Err(io::Error::other("the kernel has not armed the lease"));
         }
@@ -74,7 +99,7 @@ impl Leases {
         if matches!(self.granted[..], [only] if self.armings.get(&only).is_some_and(is_later)) {
             return Ok(true);
         }
-        self.socket.send([0; 6], &command.frame(secret, slot))?;
+        self.slots.command(secret, command, slot)?;
         self.read()?;
         Ok(self.granted == [slot])
     }
@@ -88,8 +113,8 @@ impl Leases {
     /// Returns what is left of each timer.
     fn read(&mut self) -> io::Result<BTreeMap<u32, Duration>> {
         let now = Instant::now();
-        let armed = nft::look_up(&self.netlink, TABLE, "armed", SLOTS)?;
-        self.granted = nft::look_up(&self.netlink, TABLE, "granted", SLOTS)?.into_keys().collect();
+        let (armed, granted) = self.slots.read()?;
+        self.granted = granted;
         let end = self.granted.iter().filter_map(|slot| now.checked_add(*armed.get(slot)?)).max();
         self.end = end.or(self.end.map(|end| end.min(now)));
         Ok(armed)

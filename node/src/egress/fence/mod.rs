@@ -6,8 +6,10 @@
 //! The table has two writers. Only the session decides which frames pass, through [`Fence`]. The data plane decides
 //! which frames are checked, through [`checks`].
 
+pub mod arp;
 mod leases;
 mod rules;
+pub mod simulated;
 mod writer;
 
 use std::sync::Arc;

@@ -127,9 +127,17 @@ pub fn checks(fenced: &Networks, uplinks: &[String]) -> Table {
     ];
     let fenced_claims = claims.into_iter().map(|(rule, field)| (rule.within(field, "fenced"), field));
     let foreign = fenced_claims.clone().map(|(rule, field)| rule.outside(field, "carried").discard());
+    // All but ARP and ICMPv6 speak only by their source, so the first rules decide most frames.
+    let plain = [Rule::ip(Family::V4), Rule::ip(Family::V6).differs(Field::Network(6, 1), [58])];
+    let by_source = plain.into_iter().flat_map(|rule| {
+        [
+            rule.clone().outside(Field::Source, "fenced").accept(),
+            rule.within(Field::Source, "carried").goto("if-leased"),
+        ]
+    });
     let mut table = Table::new(TABLE);
     table.networks("fenced", fenced);
-    table.chain("fence", None, foreign.chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))));
+    table.chain("fence", None, by_source.chain(foreign).chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))));
     table.chain("if-leased", None, [Rule::any().jump("lease"), Rule::any().counter().discard()]);
     for uplink in uplinks {
         table.chain(&format!("uplink-{uplink}"), Some(Hook::Egress(uplink.clone())), [Rule::any().goto("fence")]);

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, LocalOut, PreRouting};
 
-use super::{INET, KNOWN, NEW, SELECTED, SYN, TCP_FLAGS, both};
+use super::{INET, KNOWN, NEW, ORIGINAL, SELECTED, SYN, TCP_FLAGS, both};
 use crate::egress::plan::Plan;
-use crate::netlink::conntrack::{TCP, UDP};
-use crate::netlink::ip::Family;
+use crate::netlink::conntrack::TCP;
+use crate::netlink::ip::{Family, Networks};
 use crate::netlink::nft::Field::{self, Destination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
+use crate::netlink::tunnel;
 
 const RESETTING: &str = "resetting";
 
@@ -36,20 +37,28 @@ impl Plan<'_> {
         table.map(RESETTING, SetKind::Dynamic, []);
         let mid_stream = |rule: Rule| rule.has_any_of(Field::State, NEW).l4proto(TCP).has_none_of(TCP_FLAGS, SYN);
         let resets = both(|rule| mid_stream(rule).within(Source, RESETTING).reset());
-        table.chain("guard", Some(Hook::Filter(PreRouting, -110)), [held, former, resets].concat());
-        let mut allowed = vec![Rule::any().has_any_of(Field::State, KNOWN), icmp(Family::V4, 8)];
+        let usual = [Rule::any().has_any_of(Field::State, KNOWN).accept(), self.vxlan(Rule::any()).accept()];
+        table.chain("guard", Some(Hook::Filter(PreRouting, -110)), [usual, held, former, resets].concat());
+        let mut allowed = vec![icmp(Family::V4, 8)];
         allowed.extend([128, 135, 136].map(|kind| icmp(Family::V6, kind)));
         table.chain("inbound", None, allowed.into_iter().map(Rule::accept).chain([Rule::any().discard()]));
 
+        // The lease is checked on uplinks, so by other links the Node answers from an Egress address only to Pods.
+        let cluster: Networks = self.orders.networks.iter().chain(&self.options.except).copied().collect();
+        table.networks("cluster", &cluster);
+        let answers = both(|rule| rule.within(Source, "held").outside(Destination, "cluster").goto("by-uplink"));
+        table.chain("outbound", Some(Hook::Filter(LocalOut, 0)), answers);
+        let links = self.uplinks.iter().map(String::as_str).chain(["lo"]).map(|it| Rule::any().oifname(it).accept());
+        table.chain("by-uplink", None, links.chain([Rule::any().goto("stray")]));
+
         // Only Nodes may send into the tunnel, and not their Pods, which a masquerade would make look like them.
+        // Its packets stay tracked, although that is slower, because host firewalls allow ports in the state NEW.
         table.set("nodes", self.orders.nodes.values().flatten().copied());
-        let vxlan = |rule: Rule| {
-            let rule = rule.l4proto(UDP).is(Field::Transport(2, 2), self.options.tunnel_port.to_be_bytes());
-            rule.is(Field::Transport(12, 3), &self.options.tunnel_vni.to_be_bytes()[1..])
-        };
-        let foreign = both(|rule| vxlan(rule).outside(Source, "nodes").goto("stray"));
-        table.chain("tunnel-input", Some(Hook::Filter(LocalIn, 0)), foreign);
-        table.chain("tunnel-forward", Some(Hook::Filter(Forward, 0)), [vxlan(Rule::any()).goto("stray")]);
+        let foreign = both(|rule| self.vxlan(rule).outside(Source, "nodes").goto("stray"));
+        // Nothing opens a connection to the Node through the tunnel. Here that takes no route lookup.
+        let to_node = Rule::any().iifname(tunnel::NAME).is(Field::Direction, ORIGINAL).goto("stray");
+        table.chain("tunnel-input", Some(Hook::Filter(LocalIn, 0)), foreign.into_iter().chain([to_node]));
+        table.chain("tunnel-forward", Some(Hook::Filter(Forward, 0)), [self.vxlan(Rule::any()).goto("stray")]);
 
         // The Node routes a bridged Pod's packets back onto the link that they came from, and would send ICMP redirects
         // to both ends.
@@ -57,11 +66,11 @@ impl Plan<'_> {
         let about_pod = Family::BOTH
             .map(|family| icmp(family, family.pick(5, 137)).within(Field::Transport(24, family.width()), SELECTED));
         let redirects = [to_pod, about_pod].concat().into_iter().map(Rule::discard);
-        table.chain("redirects", Some(Hook::Filter(LocalOut, 0)), redirects);
 
         // Conntrack would take a tickle for a new connection, and NAT would give it another port.
         let is_tickle = |rule: Rule| rule.l4proto(TCP).is(Field::Transport(4, 8), [0; 8]);
         let tickles = [SELECTED, RESETTING].map(|set| both(|rule| is_tickle(rule).within(Destination, set).notrack()));
-        table.chain("tickles", Some(Hook::Filter(LocalOut, -300)), tickles.concat());
+        let rules = redirects.chain(tickles.concat());
+        table.chain("raw-output", Some(Hook::Filter(LocalOut, -300)), rules);
     }
 }

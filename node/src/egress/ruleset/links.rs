@@ -1,30 +1,41 @@
 //! The layer 2 tables, for the tunnel and for Linux bridges with a LAN uplink.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 use netlink_packet_netfilter::nftables::MetaKey;
 
-use super::{BRIDGE, TUNNEL, both};
-use crate::egress::plan::{Plan, Verdict};
+use super::dispatch::{LEFT_ALONE, dispatch};
+use super::{BRIDGE, Claimed, TUNNEL, both};
+use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::frames::ETHER_TYPE;
+use crate::netlink::ip::Mac;
 use crate::netlink::nft::Field::{self, Destination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 use crate::netlink::tunnel;
+
+/// Adds a chain that gives a frame this destination and then does `rest`, and returns its name.
+fn send_to(table: &mut Table, mac: Mac, rest: fn(Rule) -> Rule) -> String {
+    let name = format!("to-{:012x}", mac.into_iter().fold(0u64, |sum, byte| (sum << 8) | u64::from(byte)));
+    table.chain(&name, None, [rest(Rule::any().send_to(mac))]);
+    name
+}
 
 impl Plan<'_> {
     /// To which Node each frame in the tunnel goes.
     pub fn tunnel(&self) -> Table {
         let mut table = Table::new(TUNNEL);
-        let mac = |node: &str| Value::Data(tunnel::mac(node).into());
-        let outward = self.local_pods().filter(|(_, pod)| pod.verdict == Verdict::Tunnel);
-        table.map("outward", SetKind::ToMac, outward.map(|(address, pod)| (address, mac(&pod.route.egress_node))));
-        let homeward = self.translated().filter(|(_, pod, _)| !pod.is_local);
-        table.map("homeward", SetKind::ToMac, homeward.map(|(address, pod, _)| (address, mac(&pod.route.node))));
+        table.chain("nowhere", None, [Rule::any().discard()]);
+        let mut chain = |path: &Path| match path.verdict {
+            Verdict::Tunnel => send_to(&mut table, tunnel::mac(path.egress_node), Rule::accept),
+            _ => "nowhere".to_owned(),
+        };
+        let tunnelled = self.local_pods().filter(|(_, pod)| pod.egress_nodes().next().is_some());
+        let tunnelled: Vec<_> = tunnelled.map(|(address, pod)| (address, pod.paths.map(&mut chain))).collect();
+        dispatch(&mut table, "tunnelled", Destination, tunnelled);
+        let homeward = self.guests().map(|(address, pod)| (address, Value::Data(tunnel::mac(&pod.route.node).into())));
+        table.map("homeward", SetKind::ToMac, homeward);
         // The outer packet inherits the mark, and would be routed as the inner one was.
         let mut rules = vec![Rule::any().set_mark(u32::MAX, 0)];
-        rules.extend(both(|rule| rule.set_destination_mac(Source, "outward").accept()));
+        rules.extend(both(|rule| rule.vmap(Source, "tunnelled")));
         rules.extend(both(|rule| rule.set_destination_mac(Destination, "homeward").accept()));
         rules.push(Rule::any().is(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE).accept());
         rules.push(Rule::any().discard());
@@ -33,32 +44,40 @@ impl Plan<'_> {
     }
 
     /// Hands the packets of selected Pods to the Node's routing, where the Node only bridges them to its LAN.
-    /// `deselected` Pods are still handed over, so that their connections can be reset.
-    pub fn bridge(&self, deselected: &BTreeSet<IpAddr>) -> Option<Table> {
+    /// The `deselected` traffic is still handed over, so that its connections can be reset.
+    pub fn bridge(&self, deselected: &Claimed) -> Option<Table> {
         let network = self.network;
         network.links.keys().find_map(|link| self.bridge_at(*link))?;
         let mut table = Table::new(BRIDGE);
-        table.networks("near", &self.near);
-        table.networks("internal", &self.internal);
-        let bridged = |only_on_link: bool| {
-            let pods = self.local_pods().filter(|(address, pod)| pod.route.selected || deselected.contains(address));
-            pods.filter_map(move |(address, _)| {
-                let route = network.route_to(address).filter(|route| !only_on_link || route.gateway.is_none())?;
-                Some((address, Value::Data(self.bridge_at(route.link)?.mac?.into())))
-            })
-        };
-        table.map("outward", SetKind::ToMac, bridged(false));
-        // Conntrack must see what comes to a Pod, to know the Pod's answers from its own connections.
-        table.map("inward", SetKind::ToMac, bridged(true));
+        self.exempt_sets(&mut table);
+        table.chain(LEFT_ALONE, None, []);
+        let (mut outward, mut inward) = (Vec::new(), Vec::new());
+        for (address, pod) in self.local_pods().filter(|(it, pod)| pod.is_selected() || deselected.contains_key(it)) {
+            let Some(route) = network.route_to(address) else { continue };
+            let Some(mac) = self.bridge_at(route.link).and_then(|bridge| bridge.mac) else { continue };
+            let to_host = send_to(&mut table, mac, |rule| rule.set_for_host().accept());
+            let claimed = pod.paths.map(|path| path.verdict != Verdict::Bypass);
+            let before = deselected.get(&address).unwrap_or(&claimed);
+            let chains =
+                claimed.zip(before, |now, then| if *now || *then { to_host.clone() } else { LEFT_ALONE.to_owned() });
+            // Conntrack must see what comes to a Pod, to know the Pod's answers from its own connections.
+            inward.extend(route.gateway.is_none().then(|| (address, chains.clone())));
+            outward.push((address, chains));
+        }
         table.set("named", self.local_pods().map(|(address, _)| address));
 
+        let is_far = |rule: Rule, end| rule.outside(end, "internal").outside(end, "lans");
         let mut rules = vec![Rule::any().is(Field::Meta(MetaKey::PacketType), [0]).accept()];
-        for (far, pod, map) in [(Destination, Source, "outward"), (Source, Destination, "inward")] {
-            rules.extend(both(|rule| rule.outside(far, "near").set_destination_mac(pod, map).set_for_host().accept()));
+        for (far, pod, map, pods) in
+            [(Destination, Source, "from-pods", outward), (Source, Destination, "to-pods", inward)]
+        {
+            dispatch(&mut table, map, far, pods);
+            rules.extend(both(|rule| is_far(rule, far).vmap(pod, map)));
         }
         rules.extend(both(|rule| rule.within(Source, "named").accept()));
-        let pods = if self.options.drops_unknown_pods { "near" } else { "internal" };
-        rules.extend(both(|rule| rule.within(Source, pods).outside(Destination, "near").goto("unknown-source")));
+        for pods in ["internal"].into_iter().chain(self.options.drops_unknown_pods.then_some("lans")) {
+            rules.extend(both(|rule| is_far(rule.within(Source, pods), Destination).goto("unknown-source")));
+        }
         // A bridge has no connection state.
         self.unknown_sources(&mut table, |rule| rule);
         table.chain("unknown", None, [Rule::any().counter().discard()]);

@@ -62,8 +62,11 @@ impl Plan<'_> {
 
     /// A match for each mark that the agent sets. The neutral one is first, so that no mark is saved twice.
     fn reserved(&self) -> impl Iterator<Item = Rule> {
-        let routed: BTreeSet<_> = self.exits.values().map(|exit| exit.way).chain([RouteClass::TUNNEL]).collect();
-        let classes = [RouteClass::DIRECT].into_iter().chain(routed.into_iter().filter(|it| *it != RouteClass::DIRECT));
-        classes.map(|class| Rule::any().has_mark(self.options.mark_mask, self.options.mark(class)))
+        let neutral = self.options.mark(RouteClass::DIRECT);
+        let ways: BTreeSet<_> =
+            self.exits.values().map(|exit| exit.way).filter(|it| *it > RouteClass::DIRECT).collect();
+        let others = ways.into_iter().map(|way| Rule::any().has_mark(self.options.mark_mask, self.options.mark(way)));
+        // The tunnel's mark is the neutral one with the mask's lowest bit, so one rule matches both.
+        [Rule::any().has_mark(neutral, neutral)].into_iter().chain(others)
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! | file | has the rules that |
 //! |---|---|
+//! | `dispatch` | choose a chain by Pod and destination |
 //! | `marks` | borrow a packet's mark for the routing decision |
 //! | `unknown` | hold, drop or count the packets of unknown Pods |
 //! | `steer` | choose the route of a packet |
@@ -9,6 +10,7 @@
 //! | `guard` | protect Egress IPs and the tunnel, and reset connections |
 //! | `links` | set the MAC addresses of frames in the tunnel and on a Linux bridge |
 
+mod dispatch;
 mod guard;
 mod links;
 mod marks;
@@ -16,16 +18,20 @@ mod snat;
 mod steer;
 mod unknown;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
+use self::dispatch::LEFT_ALONE;
 pub use self::guard::resetting;
 pub use self::unknown::{PASSED, seen};
 use super::plan::Plan;
+use crate::netlink::conntrack::UDP;
 use crate::netlink::ip::Family;
 use crate::netlink::nft::Field::{self, Asked, Destination, Initiator, Source};
-use crate::netlink::nft::{Rule, Table, TableId};
+use crate::netlink::nft::{Present, Rule, Table, TableId, Value};
+use crate::netlink::ranges::Ranges;
 
 pub const INET: TableId = TableId(NetfilterProtoFamily::Inet, "holdfast");
 pub const BRIDGE: TableId = TableId(NetfilterProtoFamily::Bridge, "holdfast");
@@ -34,6 +40,11 @@ pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 pub const DROPS: [&str; 3] = ["unplaced", "unknown", "stray"];
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
 pub const SELECTED: &str = "selected";
+/// The map of this Node's selected Pods that says which of their traffic must leave from an Egress IP.
+const VERIFIED: &str = "verified";
+
+/// For some Pods, the destinations to which an Egress applies.
+pub type Claimed = BTreeMap<IpAddr, Ranges<bool>>;
 
 /// Bits of `ct state`: new, established or related, and invalid or untracked.
 const NEW: [u8; 4] = 0b1000u32.to_ne_bytes();
@@ -53,6 +64,18 @@ pub fn chain_of(address: IpAddr) -> String {
     format!("from-{address}").replace(':', ".")
 }
 
+/// The Pods that a predecessor's table treats as selected. Where it names no destinations, that holds for all.
+pub fn inherited(present: &Present) -> Claimed {
+    let everywhere = |(pod, _): (IpAddr, &Value)| (pod, Ranges::new(Family::of(pod), true, []));
+    let mut claimed: Claimed = present.addresses(SELECTED).map(everywhere).collect();
+    for (pod, value) in present.addresses(VERIFIED) {
+        if let Value::Goto(chain) = value {
+            claimed.insert(pod, dispatch::claimed(present, pod, chain));
+        }
+    }
+    claimed
+}
+
 /// A rule for each family.
 fn both(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
     Family::BOTH.map(|family| rule(Rule::ip(family)))
@@ -63,11 +86,12 @@ impl Plan<'_> {
     pub fn inet(&self, tunnel_mtu: Option<u32>) -> Table {
         let mut table = Table::new(INET);
         table.set("carried", self.exits.keys().copied());
-        table.set(SELECTED, self.pods.iter().filter(|(_, pod)| pod.route.selected).map(|(address, _)| *address));
+        table.set(SELECTED, self.pods.iter().filter(|(_, pod)| pod.is_selected()).map(|(address, _)| *address));
         for reason in DROPS {
             table.chain(reason, None, [Rule::any().counter().discard()]);
         }
-        self.exempt(&mut table);
+        table.chain(LEFT_ALONE, None, []);
+        self.exempt_chain(&mut table);
         self.marks(&mut table);
         self.steer(&mut table, tunnel_mtu);
         self.snat(&mut table);
@@ -75,20 +99,36 @@ impl Plan<'_> {
         table
     }
 
-    /// The chain that accepts what no Egress applies to. It decides alike before and after routing.
-    fn exempt(&self, table: &mut Table) {
+    /// The sets of the exempt destinations: those of all Pods, and those of bridged ones.
+    fn exempt_sets(&self, table: &mut Table) {
         table.networks("internal", &self.internal);
-        table.networks("near", &self.near);
-        table.set("bridged", self.local_pods().map(|(address, _)| address).filter(|it| self.is_bridged(*it)));
-        let without_dnat = |rule: Rule| rule.has_none_of(Field::Status, DNAT);
-        let rules = [
-            both(|rule| rule.within(Destination, "internal")),
-            // IPVS changes the destination after routing, and without conntrack's DNAT.
-            both(|rule| without_dnat(rule).within(Asked, "internal")),
+        table.networks("lans", &self.lans.iter().copied().collect());
+    }
+
+    /// Rules that accept what no Egress applies to.
+    fn exempt(&self) -> Vec<Rule> {
+        let mut rules = vec![both(|rule| rule.within(Destination, "internal"))];
+        if !self.lans.is_empty() {
             // With br_netfilter, what stays bridged passes the IP hooks all the same.
-            both(|rule| without_dnat(rule).within(Initiator, "bridged").within(Destination, "near")),
-            both(|rule| rule.has_any_of(Field::State, UNTRACKED).within(Source, "bridged").within(Destination, "near")),
-        ];
-        table.chain("exempt", None, rules.concat().into_iter().map(Rule::accept));
+            let in_lan = |rule: Rule, pod| rule.within(pod, "bridged").within(Destination, "lans");
+            rules.push(both(|rule| in_lan(rule.has_none_of(Field::Status, DNAT), Initiator)));
+            rules.push(both(|rule| in_lan(rule.has_any_of(Field::State, UNTRACKED), Source)));
+        }
+        rules.into_iter().flatten().map(Rule::accept).collect()
+    }
+
+    /// The chain that decides the same after routing.
+    fn exempt_chain(&self, table: &mut Table) {
+        self.exempt_sets(table);
+        table.set("bridged", self.local_pods().map(|(address, _)| address).filter(|it| self.is_bridged(*it)));
+        // IPVS changes the destination after routing, and without conntrack's DNAT.
+        let asked = both(|rule| rule.has_none_of(Field::Status, DNAT).within(Asked, "internal").accept());
+        table.chain("exempt", None, self.exempt().into_iter().chain(asked));
+    }
+
+    /// Matches the tunnel's outer packets. Chains that do not concern them let them go early.
+    fn vxlan(&self, rule: Rule) -> Rule {
+        let rule = rule.l4proto(UDP).is(Field::Transport(2, 2), self.options.tunnel_port.to_be_bytes());
+        rule.is(Field::Transport(12, 3), &self.options.tunnel_vni.to_be_bytes()[1..])
     }
 }

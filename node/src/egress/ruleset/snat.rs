@@ -4,62 +4,82 @@
 //! failover, the next Egress Node therefore gives each connection the same port, without any state from the last one.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use holdfast_api::gateway::SourcePorts;
 use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
-use super::{REPLY, both};
-use crate::egress::plan::{Plan, Pod, Verdict};
+use super::dispatch::{LEFT_ALONE, dispatch};
+use super::{REPLY, VERIFIED, both};
+use crate::egress::plan::{Path, Plan, Pod, Verdict};
 use crate::netlink::conntrack::{TCP, UDP};
-use crate::netlink::ip::octets;
+use crate::netlink::ip::Family;
 use crate::netlink::nft::Field::{self, Destination, Initiator, Source, Translated};
-use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
+use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
 
 /// The bits that no port below 1024 has.
 const UNPRIVILEGED: [u8; 2] = (!1023u16).to_be_bytes();
 
-fn chain_of_block(block: u32) -> String {
-    format!("ports-{block}")
+/// The source that a connection gets on this Node, and its port block. With block 0 it keeps its port.
+type Translation = (IpAddr, u32);
+
+fn chain_of_translation((source, block): Translation) -> String {
+    format!("snat-{source}-{block}").replace(':', ".")
 }
 
-fn snat_into(block: u32) -> Vec<Rule> {
+fn snat_into((source, block): Translation) -> Vec<Rule> {
+    let rule = || Rule::ip(Family::of(source));
     let Some(SourcePorts { privileged, unprivileged }) = SourcePorts::of(block) else {
-        return both(|rule| rule.snat("sources", None)).into();
+        return vec![rule().snat(source, None)];
     };
-    let is_privileged = |rule: Rule, protocol| rule.l4proto(protocol).has_none_of(Field::Transport(0, 2), UNPRIVILEGED);
-    let low = [TCP, UDP].map(|it| both(|rule| is_privileged(rule, it).snat("sources", Some(&privileged))));
-    low.concat().into_iter().chain(both(|rule| rule.snat("sources", Some(&unprivileged)))).collect()
+    let is_privileged = |protocol| rule().l4proto(protocol).has_none_of(Field::Transport(0, 2), UNPRIVILEGED);
+    let low = [TCP, UDP].map(|protocol| is_privileged(protocol).snat(source, Some(&privileged)));
+    low.into_iter().chain([rule().snat(source, Some(&unprivileged))]).collect()
 }
 
 impl Plan<'_> {
-    pub(super) fn snat(&self, table: &mut Table) {
-        // The first NAT of a connection counts. So one to the Pod's own address keeps the CNI's masquerade, at 100, away.
-        let tunnelled = self.local_pods().filter(|(_, pod)| pod.verdict == Verdict::Tunnel).map(|(it, _)| (it, it));
-        let sources = self.translated().map(|(address, _, source)| (address, source)).chain(tunnelled);
-        table.map("sources", SetKind::ToAddress, sources.map(|(pod, source)| (pod, Value::Data(octets(source)))));
-        let block = |pod: &Pod| if self.options.keeps_source_ports { 0 } else { pod.route.port_block };
-        let blocks = || self.local_pods().filter(|(_, pod)| pod.route.selected).map(|(it, pod)| (it, block(pod)));
-        table.map("ports", SetKind::ToChain, blocks().map(|(pod, block)| (pod, Value::Goto(chain_of_block(block)))));
-        for block in blocks().map(|(_, block)| block).collect::<BTreeSet<_>>() {
-            table.chain(&chain_of_block(block), None, snat_into(block));
+    fn translation(&self, address: IpAddr, pod: &Pod, path: &Path) -> Option<Translation> {
+        let block = if pod.is_local && !self.options.keeps_source_ports { path.port_block } else { 0 };
+        match path.verdict {
+            Verdict::Snat(source) => Some((source, block)),
+            // The first NAT of a connection counts. So this one keeps the CNI's masquerade, at 100, away.
+            Verdict::Tunnel if pod.is_local => Some((address, block)),
+            _ => None,
         }
-        let mut rules = both(|rule| rule.iifname(tunnel::NAME).snat("sources", None)).to_vec();
+    }
+
+    pub(super) fn snat(&self, table: &mut Table) {
+        let selected: Vec<_> = self.local_pods().filter(|(_, pod)| pod.is_selected()).collect();
+        let mut translations = BTreeSet::<Translation>::new();
+        for (map, pods) in [("pod-snat", &selected), ("guest-snat", &self.guests().collect::<Vec<_>>())] {
+            let mut chains = Vec::new();
+            for &(address, pod) in pods {
+                let of_pod = pod.paths.map(|path| self.translation(address, pod, path));
+                translations.extend(of_pod.values().flatten().copied());
+                chains.push((address, of_pod.map(|it| it.map_or_else(|| LEFT_ALONE.to_owned(), chain_of_translation))));
+            }
+            dispatch(table, map, Destination, chains);
+        }
+        for translation in translations {
+            table.chain(&chain_of_translation(translation), None, snat_into(translation));
+        }
+        let mut rules = both(|rule| rule.iifname(tunnel::NAME).vmap(Source, "guest-snat")).to_vec();
         rules.push(Rule::any().jump("exempt"));
-        rules.extend(both(|rule| rule.vmap(Source, "ports")));
+        rules.extend(both(|rule| rule.vmap(Source, "pod-snat")));
         table.chain("translate", Some(Hook::Snat(99)), rules);
 
         // A missing route or an old connection must not let a packet out under another source, or past the fence.
-        table.set("local", blocks().map(|(address, _)| address));
+        let check = |path: &Path| String::from(if path.verdict == Verdict::Bypass { LEFT_ALONE } else { "from-local" });
+        dispatch(table, VERIFIED, Destination, selected.iter().map(|(address, pod)| (*address, pod.paths.map(check))));
         let is_reply = |rule: Rule| rule.is(Field::Direction, REPLY);
         let to_guest = |rule| is_reply(rule).within(Translated, "carried").within(Destination, "remote");
-        let mut rules = vec![Rule::any().oifname(tunnel::NAME).accept()];
+        let mut rules = vec![Rule::any().oifname(tunnel::NAME).accept(), self.vxlan(Rule::any()).accept()];
         rules.extend(both(|rule| to_guest(rule).goto("stray")));
         rules.push(is_reply(Rule::any()).accept());
-        // The tunnel's own outer packets have it as their incoming link, too.
         rules.extend(both(|rule| rule.iifname(tunnel::NAME).within(Initiator, "remote").goto("leaving")));
         for pod in [Initiator, Source] {
-            rules.extend(both(|rule| rule.within(pod, "local").goto("from-local")));
+            rules.extend(both(|rule| rule.vmap(pod, VERIFIED)));
         }
         table.chain("verify", Some(Hook::Filter(PostRouting, 110)), rules);
         table.chain("from-local", None, [Rule::any().jump("exempt"), Rule::any().goto("leaving")]);

@@ -2,43 +2,50 @@
 
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
+use super::dispatch::{LEFT_ALONE, dispatch};
 use super::{NEW, REPLY, SELECTED, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
 use crate::egress::options::RouteClass;
-use crate::egress::plan::{Plan, Verdict};
+use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::conntrack::TCP;
 use crate::netlink::ip::Family;
 use crate::netlink::nft::Field::{self, Destination, Initiator, Source, Translated};
-use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
+use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
 
-/// Values of `fib daddr type`: local, and broadcast.
-const FOR_THIS_HOST: [[u8; 4]; 2] = [2u32.to_ne_bytes(), 3u32.to_ne_bytes()];
+/// `RTN_LOCAL`, a value of `fib daddr type`. `RTN_BROADCAST` differs only in the last bit, so one lookup finds both.
+const RTN_LOCAL: u32 = 2;
+
+fn syn(rule: Rule) -> Rule {
+    rule.l4proto(TCP).has_any_of(TCP_FLAGS, SYN)
+}
 
 impl Plan<'_> {
     pub(super) fn steer(&self, table: &mut Table, tunnel_mtu: Option<u32>) {
-        let chain = |verdict| match verdict {
-            Verdict::Bypass => Value::Goto("left-alone".to_owned()),
-            Verdict::Drop => Value::Goto("unplaced".to_owned()),
-            Verdict::Tunnel => Value::Goto("to-tunnel".to_owned()),
-            Verdict::Snat(source) => Value::Goto(chain_of(source)),
+        let own = |path: &Path| match path.verdict {
+            Verdict::Bypass => LEFT_ALONE.to_owned(),
+            Verdict::Drop => "unplaced".to_owned(),
+            Verdict::Tunnel => "to-tunnel".to_owned(),
+            Verdict::Snat(source) => chain_of(source),
         };
-        table.map("pods", SetKind::ToChain, self.local_pods().map(|(address, pod)| (address, chain(pod.verdict))));
-        let guests = || self.translated().filter(|(_, pod, _)| !pod.is_local);
-        table.map("guests", SetKind::ToChain, guests().map(|(address, pod, _)| (address, chain(pod.verdict))));
-        table.set("remote", guests().map(|(address, ..)| address));
-        let for_this_host = FOR_THIS_HOST.map(|kind| Rule::any().is(Field::DestinationType, kind));
+        dispatch(table, "pods", Destination, self.local_pods().map(|(address, pod)| (address, pod.paths.map(own))));
+        let guest = |path: &Path| match path.verdict {
+            Verdict::Snat(source) => chain_of(source),
+            _ => "stray".to_owned(),
+        };
+        dispatch(table, "guests", Destination, self.guests().map(|(address, pod)| (address, pod.paths.map(guest))));
+        table.set("remote", self.guests().map(|(address, _)| address));
 
         let mut rules: Vec<_> = self.neutralise().collect();
         rules.push(Rule::any().iifname(tunnel::NAME).goto("from-tunnel"));
-        rules.extend([Rule::any().is(Field::Direction, REPLY).goto("replies"), Rule::any().jump("exempt")]);
-        rules.extend(for_this_host.clone().map(Rule::accept));
+        rules.push(Rule::any().is(Field::Direction, REPLY).goto("replies"));
+        rules.extend(self.exempt());
+        rules.push(Rule::any().has_bits(Field::DestinationType, !1, RTN_LOCAL).accept());
         rules.extend(both(|rule| rule.vmap(Source, "pods")));
         rules.extend(self.passing_through());
         rules.extend(both(|rule| rule.within(Source, "internal").goto("unknown-source")));
         table.chain("steer", Some(Hook::Filter(PreRouting, self.options.hook_priority)), rules);
         self.unknown_sources(table, |rule| rule.has_any_of(Field::State, NEW));
-        table.chain("left-alone", None, []);
-        let to_tunnel = self.route_by(RouteClass::TUNNEL).into_iter().chain([Rule::any().goto("clamp")]);
+        let to_tunnel = self.route_by(RouteClass::TUNNEL).into_iter().chain([syn(Rule::any()).goto("clamp")]);
         table.chain("to-tunnel", None, to_tunnel);
 
         let remote = both(|rule| rule.within(Translated, "carried").within(Destination, "remote").goto("to-tunnel"));
@@ -49,14 +56,13 @@ impl Plan<'_> {
         table.chain("replies", None, [remote, local, former].concat());
 
         let mut rules = vec![Rule::any().is(Field::Direction, REPLY).accept()];
-        rules.extend(for_this_host.map(|rule| rule.goto("stray")));
         rules.extend(both(|rule| rule.vmap(Source, "guests")));
         table.chain("from-tunnel", None, rules.into_iter().chain([Rule::any().goto("stray")]));
 
         // Also connections that leave from their Pod's Node get small segments, because the address may move.
         let clamp = |family: Family| {
             let size = u16::try_from(tunnel_mtu?.checked_sub(family.pick(40, 60))?).ok()?;
-            Some(Rule::ip(family).l4proto(TCP).has_any_of(TCP_FLAGS, SYN).clamp_segment(size))
+            Some(syn(Rule::ip(family)).clamp_segment(size))
         };
         table.chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
         self.exit_chains(table);
@@ -69,7 +75,7 @@ impl Plan<'_> {
         for uplink in &self.uplinks {
             if bridges.iter().any(|bridge| bridge.name == *uplink) {
                 // The packets of this Node's own Pods come in by such an uplink, too.
-                rules.extend(both(|rule| rule.iifname(uplink).within(Destination, "near").accept()));
+                rules.extend(both(|rule| rule.iifname(uplink).within(Destination, "lans").accept()));
                 rules.extend(both(|rule| rule.iifname(uplink).within(Source, "nodes").accept()));
             } else {
                 rules.push(Rule::any().iifname(uplink).accept());
@@ -90,7 +96,7 @@ impl Plan<'_> {
                 rules.push(Rule::any().exceeds(rate, u32::try_from(more).unwrap_or(u32::MAX)).discard());
             }
             rules.extend(self.route_by(exit.way));
-            rules.push(Rule::any().counter().goto("clamp"));
+            rules.push(syn(Rule::any().counter()).goto("clamp"));
             table.chain(&chain_of(*address), None, rules);
         }
     }

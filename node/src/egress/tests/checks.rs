@@ -3,6 +3,7 @@
 use netlink_packet_route::link::LinkFlags;
 
 use super::fixture::{Node, cidr, ip};
+use crate::egress::advertiser::Advertising;
 use crate::egress::checks::Settings;
 use crate::egress::desired_state::Pool;
 
@@ -35,9 +36,38 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
             sysctl: &|name| (name == setting.0).then_some(setting.1),
             has_strict_firewalld: setting.0 == "firewalld",
             silent_gateways: &["198.51.100.1".to_owned()],
+            advertising: Advertising::default(),
         };
         let why = node.plan().health("here", &settings).unserved_pools.remove("p");
         assert_eq!(why.is_some(), expected.is_some(), "{address} with {setting:?}: {why:?}");
         assert!(why.zip(expected).is_none_or(|(why, expected)| why.contains(expected)), "{address} with {setting:?}");
+    }
+}
+
+#[test]
+fn a_pool_on_no_lan_is_routed_and_needs_a_route_and_a_session() {
+    for (address, gateway, link, has_session, is_routed, expected) in [
+        ("198.51.100.9", None, "bgp0", true, true, None),
+        ("198.51.100.9", None, "bgp0", false, true, Some("no session")),
+        ("198.51.100.9", None, "missing", true, true, Some("the route link missing is down")),
+        ("2001:db8:e::9", None, "bgp0", true, true, Some("IPv6 route out of the cluster")),
+        ("10.88.200.1", None, "bgp0", false, false, None),
+        ("203.0.113.9", Some("203.0.113.1/24"), "bgp0", false, false, None),
+    ] {
+        let mut node = Node::routed();
+        node.link(7, "bgp0", "veth", &[]);
+        let pool = Pool { name: "p".to_owned(), addresses: vec![ip(address)], gateway: gateway.map(cidr) };
+        node.desired.named_pools.push(pool);
+        let faults = [(!has_session).then(|| "no session".to_owned()), None];
+        let advertising = Advertising { link: Some(link.to_owned()), faults, peers: Vec::new() };
+        let settings = Settings { sysctl: &|_| None, has_strict_firewalld: false, silent_gateways: &[], advertising };
+        let mut health = node.plan().health("here", &settings);
+        let why = health.unserved_pools.remove("p");
+        assert_eq!(
+            (health.routed_pools == ["p"], why.is_some()),
+            (is_routed, expected.is_some()),
+            "{address}: {why:?}"
+        );
+        assert!(why.zip(expected).is_none_or(|(why, expected)| why.contains(expected)), "{address} on {link}");
     }
 }

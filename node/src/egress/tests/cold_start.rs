@@ -36,10 +36,14 @@ fn boot(disk: &TempDir) -> ColdStart {
 
 /// The verdict on a Pod after a reboot, or `None` if it has to wait for a leader.
 fn verdict(disk: &TempDir, node: &Node, journal: &[Record]) -> Option<Verdict> {
+    verdict_to(disk, node, journal, "203.0.113.1")
+}
+
+fn verdict_to(disk: &TempDir, node: &Node, journal: &[Record], destination: &str) -> Option<Verdict> {
     let orders = boot(disk).orders(journal, &node.options)?;
     let plan = Plan::new("here", &node.options, &orders, &node.network, BTreeMap::new());
     assert!(plan.internal.contains(ip("10.96.0.10")) && plan.internal.contains(ip("10.88.2.1")));
-    Some(plan.pods[&journal[0].addresses[0].address.addr()].verdict)
+    Some(plan.pods[&journal[0].addresses[0].address.addr()].paths.at(ip(destination)).verdict)
 }
 
 fn until(what: &str, holds: impl Fn() -> bool) {
@@ -84,6 +88,18 @@ fn a_pod_that_becomes_selected_leaves_the_checkpoint() {
     node.pod(FREE, "here", EGRESS);
     agent.save(&node.desired);
     until("it is dropped", || verdict(&disk, &node, &[record(FREE, "")]) == Some(Verdict::Drop));
+}
+
+#[test]
+fn only_the_destinations_of_an_egress_are_dropped() {
+    let (disk, mut node, mut agent) = running();
+    node.destinations(FREE, &["192.0.2.0/24"], EGRESS);
+    node.destinations(SELECTED, &["203.0.113.0/24"], None);
+    agent.save(&node.desired);
+    for pod in [FREE, SELECTED] {
+        let verdicts = || ["192.0.2.1", "203.0.113.1"].map(|to| verdict_to(&disk, &node, &[record(pod, "")], to));
+        until(pod, || verdicts() == [Some(Verdict::Drop), Some(Verdict::Bypass)]);
+    }
 }
 
 #[test]

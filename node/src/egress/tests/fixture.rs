@@ -49,6 +49,7 @@ impl Node {
     fn with_uplink(name: &str, kind: &str) -> Node {
         let options = GatewayOptions {
             interface: None,
+            route_link: None,
             except: Vec::new(),
             drops_unknown_pods: false,
             keeps_without_quorum: false,
@@ -114,7 +115,7 @@ impl Node {
 
     /// Lets traffic leave from an address. Epoch 0 is that of a static Egress IP.
     pub fn host(&mut self, address: &str, epoch: u64) -> &mut v1::Assignment {
-        self.exits.insert(ip(address), Exit { link: UPLINK, way: RouteClass::DIRECT });
+        self.exits.insert(ip(address), Exit { link: UPLINK, way: RouteClass::DIRECT, is_routed: false });
         let assignment = v1::Assignment { address: address.to_owned(), epoch, ..v1::Assignment::default() };
         self.desired.assignments.entry(ip(address)).or_insert(assignment)
     }
@@ -132,6 +133,20 @@ impl Node {
             ..v1::PodRoute::default()
         };
         self.desired.routes.insert(ip(address), route);
+    }
+
+    /// Gives a Pod another route for some destinations. `egress` is as in [`Node::pod`], and its IP is also its name.
+    pub fn destinations(&mut self, pod: &str, cidrs: &[&str], egress: Option<(&str, &str)>) {
+        let (source, egress_node) = egress.unwrap_or_default();
+        let route = v1::DestinationRoute {
+            destinations: cidrs.iter().map(ToString::to_string).collect(),
+            egress: egress.map(|_| format!("of {source}")).unwrap_or_default(),
+            source: source.to_owned(),
+            egress_node: egress_node.to_owned(),
+            realised: true,
+            port_block: 8,
+        };
+        self.desired.routes.get_mut(&ip(pod)).expect("the Pod was added").by_destination.push(route);
     }
 
     pub fn plan(&self) -> Plan<'_> {

@@ -2,6 +2,8 @@
 
 mod checks;
 mod cold_start;
+mod connections;
 mod fixture;
 mod plan;
 mod ruleset;
+mod standing;

@@ -2,7 +2,7 @@
 
 use super::fixture::{Node, UPLINK, cidr, ip};
 use crate::egress::plan::Verdict;
-use crate::netlink::network::Address;
+use crate::netlink::network::{Address, Route};
 
 #[test]
 fn the_verdict_on_a_pod_follows_from_its_egress() {
@@ -19,9 +19,39 @@ fn the_verdict_on_a_pod_follows_from_its_egress() {
             node.pod("10.244.1.5", on, egress);
             let plan = node.plan();
             let pod = &plan.pods[&ip("10.244.1.5")];
-            assert_eq!((pod.verdict, pod.is_local), (verdict, is_local), "{why}, and it is {on}");
+            assert_eq!(
+                (pod.paths.uniform().map(|it| it.verdict), pod.is_local),
+                (Some(verdict), is_local),
+                "{why}, and it is {on}"
+            );
         }
     }
+}
+
+#[test]
+fn one_pod_takes_several_paths_by_destination() {
+    let (mut node, pod) = (Node::routed(), "10.244.1.5");
+    node.host("10.88.200.1", 1);
+    node.pod(pod, "here", None);
+    node.destinations(pod, &["203.0.113.64/26", "::/0", "no CIDR"], Some(("10.88.200.1", "here")));
+    node.destinations(pod, &["203.0.113.0/24"], Some(("10.88.200.2", "there")));
+    node.destinations(pod, &["203.0.113.65/32"], None);
+    node.destinations(pod, &["198.51.100.0/24"], Some(("", "")));
+    node.destinations(pod, &["192.0.2.0/24"], Some(("10.88.200.3", "third")));
+    let (plan, snat) = (node.plan(), Verdict::Snat(ip("10.88.200.1")));
+    let pod = &plan.pods[&ip(pod)];
+    for (destination, verdict) in [
+        ("203.0.112.255", Verdict::Bypass),
+        ("203.0.113.0", Verdict::Tunnel),
+        ("203.0.113.64", snat),
+        ("203.0.113.65", Verdict::Bypass),
+        ("203.0.113.127", snat),
+        ("203.0.113.128", Verdict::Tunnel),
+        ("198.51.100.1", Verdict::Drop),
+    ] {
+        assert_eq!(pod.paths.at(ip(destination)).verdict, verdict, "{destination}");
+    }
+    assert_eq!(pod.egress_nodes().collect::<Vec<_>>(), ["third", "there", "there"]);
 }
 
 #[test]
@@ -43,9 +73,10 @@ fn traffic_within_the_cluster_is_left_alone() {
         ("outside", "203.0.113.1", false, false),
         ("outside by IPv6", "2001:db8::1", false, false),
     ] {
-        let found = [&routed, &bridged]
-            .map(Node::plan)
-            .map(|it| [it.internal, it.near].map(|set| set.contains(ip(destination))));
+        let found = [&routed, &bridged].map(Node::plan).map(|it| {
+            let is_exempt = it.internal.contains(ip(destination));
+            [is_exempt, is_exempt || it.lans.iter().any(|lan| lan.contains(&ip(destination)))]
+        });
         assert_eq!(found, [[is_internal; 2], [is_internal, is_near_when_bridged]], "{what}");
     }
 }
@@ -89,6 +120,26 @@ fn every_link_that_leads_out_of_the_node_is_an_uplink() {
         node.link(9, "other", kind, addresses);
         let expected = if is_uplink { &["eth0", "other"][..] } else { &["eth0"] };
         assert_eq!(node.plan().uplinks, expected, "{kind:?} with {addresses:?}");
+    }
+}
+
+#[test]
+fn an_unnumbered_link_is_an_uplink_by_its_routes() {
+    for (kind, destination, gateway, is_uplink) in [
+        ("veth", "::/0", None, true),
+        ("veth", "203.0.113.0/24", Some("fe80::1"), true),
+        ("", "203.0.113.1/32", Some("fe80::1"), true),
+        ("wireguard", "203.0.113.0/24", None, true),
+        ("", "fe80::/64", None, false),
+        ("veth", "10.244.4.0/22", Some("10.244.1.5"), false),
+        ("netkit", "192.168.0.5/32", None, false),
+        ("bridge", "203.0.113.0/24", Some("10.244.1.5"), false),
+    ] {
+        let mut node = Node::routed();
+        node.link(9, "other", kind, &[]);
+        let route = Route { table: 254, destination: cidr(destination), gateway: gateway.map(ip), link: 9 };
+        node.network.main_routes.push(route);
+        assert_eq!(node.plan().uplinks.len(), 1 + usize::from(is_uplink), "{kind:?} with {route:?}");
     }
 }
 

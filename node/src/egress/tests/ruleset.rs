@@ -1,7 +1,7 @@
 //! Golden rule sets. A change of what the agent programs shows as a diff of `golden/`, which `cargo xtask generate`
 //! writes. The Egress tier shows that a kernel does the right thing with them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::fixture::{Node, ip};
@@ -12,7 +12,7 @@ use crate::netlink::nft::Table;
 fn assert_golden(name: &str, node: &Node) {
     let plan = node.plan();
     let tables = [plan.inet(Some(1450)), plan.tunnel(), fence::checks(&plan.fenced(), &plan.uplinks)];
-    assert_listing(name, tables.into_iter().chain(plan.bridge(&BTreeSet::new())));
+    assert_listing(name, tables.into_iter().chain(plan.bridge(&BTreeMap::new())));
 }
 
 #[track_caller]
@@ -40,6 +40,11 @@ fn golden_rules_of_a_node_with_routed_pods() {
     node.pod("fd44:1::4", "here", Some(("fd88::e:1", "here")));
     node.pod("10.244.1.5", "here", Some(("10.88.200.2", "there")));
     node.pod("10.244.2.6", "there", Some(("10.88.200.1", "here")));
+    for (pod, on) in [("10.244.1.7", "here"), ("10.244.2.7", "there")] {
+        node.pod(pod, on, None);
+        node.destinations(pod, &["203.0.113.0/24"], Some(("10.88.200.1", "here")));
+        node.destinations(pod, &["203.0.113.128/25"], Some(("10.88.200.2", "there")));
+    }
     assert_golden("routed", &node);
 }
 
@@ -49,7 +54,23 @@ fn golden_rules_of_a_node_with_bridged_pods_that_drops_unknown_ones() {
     node.options.drops_unknown_pods = true;
     node.pod("10.88.1.2", "here", None);
     node.pod("10.88.1.5", "here", Some(("10.88.200.2", "there")));
+    node.pod("10.88.1.6", "here", Some(("10.88.200.2", "there")));
+    node.destinations("10.88.1.6", &["203.0.113.0/24"], None);
     assert_golden("bridged", &node);
+}
+
+#[test]
+fn more_pods_with_the_same_destinations_add_no_chain_on_their_egress_node() {
+    let chains = |count: u8| {
+        let mut node = Node::routed();
+        node.host("10.88.200.1", 1);
+        for pod in (1..=count).map(|last| format!("10.244.2.{last}")) {
+            node.pod(&pod, "there", None);
+            node.destinations(&pod, &["192.0.2.0/24", "203.0.113.0/24"], Some(("10.88.200.1", "here")));
+        }
+        node.plan().inet(Some(1450)).to_string().lines().filter(|line| line.starts_with("  chain ")).count()
+    };
+    assert_eq!(chains(1), chains(200));
 }
 
 #[test]

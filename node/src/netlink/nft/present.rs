@@ -89,7 +89,11 @@ impl Present {
                 let list = Attributes::of_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?;
                 Some(list.all().filter_map(|(_, it)| element(it)).collect::<Vec<_>>())
             })?;
-            present.sets.insert(set, parts.into_iter().flatten().collect());
+            // Where one interval ends and the next begins, the start counts.
+            let (mut elements, starts): (Elements, Elements) =
+                parts.into_iter().flatten().partition(|(_, it)| *it == Value::End);
+            elements.extend(starts);
+            present.sets.insert(set, elements);
         }
         Ok(present)
     }

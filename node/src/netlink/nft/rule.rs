@@ -1,5 +1,6 @@
 //! A builder for rules, in the terms of nft(8). Each match loads a field into the first register and compares it there.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use super::table::timeout_millis;
-use crate::netlink::ip::Family;
+use crate::netlink::ip::{Family, Mac, octets};
 use crate::netlink::socket::{attribute, encoded};
 
 const REGISTER: Register = Register::Reg1;
@@ -103,6 +104,11 @@ impl Rule {
         self.load(field).bits(bits, [0; N]).compare(Operator::NotEqual, [0; N])
     }
 
+    /// `FIELD & MASK == VALUE`.
+    pub fn has_bits(self, field: Field, mask: u32, value: u32) -> Rule {
+        self.load(field).bits(mask.to_ne_bytes(), [0; 4]).compare(Operator::Equal, value.to_ne_bytes())
+    }
+
     pub fn within(self, field: Field, set: &str) -> Rule {
         self.load(field).look_up(set, Lookup::Flags(0))
     }
@@ -135,8 +141,7 @@ impl Rule {
     }
 
     pub fn has_mark(self, mask: u32, value: u32) -> Rule {
-        let masked = self.load(Field::Meta(MetaKey::Mark)).bits(mask.to_ne_bytes(), [0; 4]);
-        masked.compare(Operator::Equal, value.to_ne_bytes())
+        self.has_bits(Field::Meta(MetaKey::Mark), mask, value)
     }
 
     pub fn lacks_mark(self, mask: u32, value: u32) -> Rule {
@@ -155,8 +160,12 @@ impl Rule {
 
     /// `ether daddr set FIELD map @MAP`.
     pub fn set_destination_mac(self, field: Field, map: &str) -> Rule {
-        let store = vec![Payload::SourceRegister(REGISTER), Payload::Base(0), Payload::Offset(0), Payload::Len(6)];
-        self.load(field).look_up(map, Lookup::DestinationRegister(REGISTER)).then(Expressions::Payload(store))
+        self.load(field).look_up(map, Lookup::DestinationRegister(REGISTER)).store_destination_mac()
+    }
+
+    /// `ether daddr set MAC`.
+    pub fn send_to(self, mac: Mac) -> Rule {
+        self.immediate(REGISTER, DataAttribute::Value(mac.into())).store_destination_mac()
     }
 
     /// `tcp option maxseg size set SIZE`, which never raises it.
@@ -166,11 +175,11 @@ impl Rule {
         self.immediate(REGISTER, DataAttribute::Value(size.to_be_bytes().into())).other("exthdr", option)
     }
 
-    /// `snat to ip saddr map @MAP : PORTS`.
-    pub fn snat(self, map: &str, ports: Option<&RangeInclusive<u16>>) -> Rule {
+    /// `snat to ADDRESS:PORTS`.
+    pub fn snat(self, address: IpAddr, ports: Option<&RangeInclusive<u16>>) -> Rule {
         // The type, the family, and the registers of the address and of the two ports.
         let mut nat = vec![number(1, 0), number(2, self.family().pick(2, 10)), number(3, NFT_REG_1)];
-        let mut rule = self.load(Field::Source).look_up(map, Lookup::DestinationRegister(REGISTER));
+        let mut rule = self.immediate(REGISTER, DataAttribute::Value(octets(address)));
         if let Some(ports) = ports {
             nat.extend([number(5, 2), number(6, 3)]);
             for (register, port) in [(Register::Reg2, ports.start()), (Register::Reg3, ports.end())] {
@@ -291,6 +300,11 @@ impl Rule {
 
     fn store(self, key: MetaKey) -> Rule {
         self.then(Expressions::Meta(vec![Meta::Key(key), Meta::SourceRegister(REGISTER)]))
+    }
+
+    fn store_destination_mac(self) -> Rule {
+        let store = vec![Payload::SourceRegister(REGISTER), Payload::Base(0), Payload::Offset(0), Payload::Len(6)];
+        self.then(Expressions::Payload(store))
     }
 
     fn immediate(self, register: Register, data: DataAttribute) -> Rule {

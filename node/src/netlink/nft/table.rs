@@ -8,7 +8,8 @@ use netlink_packet_netfilter::nftables::{InetHookNumber, NfTablesMessage};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 
 use super::rule::{Rule, set_name};
-use crate::netlink::ip::{Family, Networks, octets};
+use crate::netlink::ip::{Family, Networks, behind, octets};
+use crate::netlink::ranges::Ranges;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableId(pub NetfilterProtoFamily, pub &'static str);
@@ -49,9 +50,10 @@ pub enum SetKind {
     Intervals,
     /// Rules fill it, and its elements may expire. They are neither read nor compared.
     Dynamic,
-    ToAddress,
     ToMac,
     ToChain,
+    /// Intervals without gaps. Only their starts are elements here, since each is also the end of the one before.
+    RangesToChain,
 }
 
 pub struct Set {
@@ -130,12 +132,21 @@ impl Table {
             if bounds.remove(&network.network()).is_none() {
                 bounds.insert(network.network(), Value::None);
             }
-            let behind = match network.broadcast() {
-                IpAddr::V4(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V4(it.into())),
-                IpAddr::V6(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V6(it.into())),
-            };
-            bounds.extend(behind.map(|behind| (behind, Value::End)));
+            bounds.extend(behind(network).map(|end| (end, Value::End)));
         }
         self.map(name, SetKind::Intervals, bounds);
+    }
+
+    /// A verdict map for one family. Returns its name, which follows from its content, so that it never changes.
+    pub fn ranges(&mut self, prefix: &str, chains: &Ranges<String>) -> String {
+        let content =
+            chains.starts().flat_map(|(start, chain)| octets(start).into_iter().chain(chain.bytes()).chain([0]));
+        let name = format!("{prefix}-{:032x}-v", xxhash_rust::xxh3::xxh3_128(&content.collect::<Vec<_>>()));
+        self.sets.entry(set_name(&name, chains.family())).or_insert_with(|| Set {
+            family: Some(chains.family()),
+            kind: SetKind::RangesToChain,
+            elements: chains.starts().map(|(start, chain)| (octets(start), Value::Goto(chain.clone()))).collect(),
+        });
+        name
     }
 }

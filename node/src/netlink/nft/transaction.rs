@@ -65,14 +65,16 @@ impl Transaction {
             match present.sets.get(name) {
                 Some(elements) if *elements == set.elements => {}
                 // The two bounds of an interval cannot change apart.
-                Some(_) if set.kind == SetKind::Intervals => self.replace_elements(id, name, &set.elements),
+                Some(_) if matches!(set.kind, SetKind::Intervals | SetKind::RangesToChain) => {
+                    self.replace_elements(id, name, bounds(set));
+                }
                 Some(elements) => {
                     self.remove_elements(id, name, missing(elements, &set.elements).map(|(key, _)| key));
                     self.add_elements(id, name, missing(&set.elements, elements));
                 }
                 None => {
                     self.add_set(id, name, set);
-                    self.add_elements(id, name, &set.elements);
+                    self.add_elements(id, name, bounds(set));
                 }
             }
         }
@@ -159,7 +161,12 @@ impl Transaction {
         }
     }
 
-    fn replace_elements(&mut self, id: TableId, set: &str, elements: &Elements) {
+    fn replace_elements<'a>(
+        &mut self,
+        id: TableId,
+        set: &str,
+        elements: impl IntoIterator<Item = (&'a Vec<u8>, &'a Value)>,
+    ) {
         self.push(id, set, 0, NfTablesMessage::DeleteSetElement(list(id, set, &[])));
         self.add_elements(id, set, elements);
     }
@@ -170,9 +177,9 @@ impl Transaction {
             SetKind::Plain => (SetFlags::empty(), None),
             SetKind::Intervals => (SetFlags::Interval, None),
             SetKind::Dynamic => (SetFlags::Timeout | SetFlags::Eval, None),
-            SetKind::ToAddress => (SetFlags::Map, Some(key)),
             SetKind::ToMac => (SetFlags::Map, Some(MAC)),
             SetKind::ToChain => (SetFlags::Map, Some(VERDICT)),
+            SetKind::RangesToChain => (SetFlags::Map | SetFlags::Interval, Some(VERDICT)),
         };
         let mut attributes = vec![
             SetAttribute::Table(id.name()),
@@ -221,6 +228,15 @@ impl Transaction {
             NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, u8::from(NetfilterSubsystem::NfTables).into());
         self.0.push("nftables", 0, NetfilterMessage::new(header, message));
     }
+}
+
+/// The elements of a set as the kernel takes them: it demands the end of each range before the start of the next.
+fn bounds(set: &Set) -> impl Iterator<Item = (&Vec<u8>, &Value)> {
+    static END: Value = Value::End;
+    let has_ranges = set.kind == SetKind::RangesToChain;
+    set.elements.iter().enumerate().flat_map(move |(at, (key, value))| {
+        (has_ranges && at > 0).then_some((key, &END)).into_iter().chain([(key, value)])
+    })
 }
 
 /// The elements that `others` lacks, or has with another value.

@@ -1,0 +1,236 @@
+//! Advertises routed IPs: by the agent's BGP speaker, and on the route link for the Node's own routing daemon.
+//!
+//! An IP is advertised while the data plane has its SNAT, and the fence lets it through under a lease. A thread of its
+//! own follows the lease, so that a slow pass of the data plane neither lets an address expire nor delays a withdrawal.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use holdfast_api::v1::{BgpConfig, BgpPeerStatus};
+use prost::Message;
+use tracing::warn;
+
+use super::fence::{Epochs, Fence};
+use super::lifetimes::{Lifetimes, Placed};
+use super::options::GatewayOptions;
+use super::peering::Peering;
+use crate::bgp::Speaker;
+use crate::files;
+use crate::netlink::ip::Family;
+
+/// The route link of a Node that only has the speaker. Calico would take an address on it for the Node's own, unless
+/// the name begins with `veth`.
+const OWN_LINK: &str = "veth-holdfast";
+/// No daemon reads that link, so its addresses may outlast the lease, and need few renewals.
+const LINGER: Duration = Duration::from_secs(30);
+/// The pause while there is nothing to renew.
+const IDLE: Duration = Duration::from_mins(1);
+
+/// What the fence lets through, and until when.
+#[derive(Clone)]
+struct Permit {
+    carried: Epochs,
+    end: Option<Instant>,
+}
+
+impl Permit {
+    fn of(fence: &Fence) -> Permit {
+        Permit { carried: fence.carried().clone(), end: Permit::end(fence) }
+    }
+
+    fn end(fence: &Fence) -> Option<Instant> {
+        fence.lease_end().filter(|_| !fence.carried().is_empty())
+    }
+}
+
+/// The session's end. It never blocks.
+pub struct Permits {
+    thread: Sender<Option<Permit>>,
+    last: Permit,
+}
+
+impl Permits {
+    /// Those of an agent that has no advertiser.
+    pub fn unread(fence: &Fence) -> Permits {
+        Permits { thread: channel().0, last: Permit::of(fence) }
+    }
+
+    pub fn follow(&mut self, fence: &Fence) {
+        if self.last.end != Permit::end(fence) || self.last.carried != *fence.carried() {
+            self.last = Permit::of(fence);
+            drop(self.thread.send(Some(self.last.clone())));
+        }
+    }
+}
+
+/// How the Node advertises, for its health checks.
+#[derive(Default)]
+pub struct Advertising {
+    /// The name of the route link. Without one, no IP is routed.
+    pub link: Option<String>,
+    /// Why no router would learn a route, for IPv4 and for IPv6.
+    pub faults: [Option<String>; 2],
+    pub peers: Vec<BgpPeerStatus>,
+}
+
+/// The data plane's end.
+pub struct Advertiser {
+    routes: Arc<Mutex<Routes>>,
+    thread: Sender<Option<Permit>>,
+    speaker: Speaker,
+    /// The link for the Node's own daemon.
+    route_link: Option<String>,
+    config: BgpConfig,
+    /// Keeps the configuration for a successor in this boot, which may find no leader.
+    file: PathBuf,
+    peering: Peering,
+}
+
+impl Advertiser {
+    /// `changed` is called when a BGP session changes. The thread stops the speaker once both ends are dropped.
+    pub fn start(
+        options: &GatewayOptions,
+        run_dir: &Path,
+        fence: &Fence,
+        changed: impl Fn() + Send + Sync + 'static,
+    ) -> io::Result<(Advertiser, Permits, JoinHandle<()>)> {
+        let (speaker, permit, file) = (Speaker::start()?, Permit::of(fence), file(run_dir));
+        speaker.on_change(changed);
+        if permit.carried.is_empty() {
+            files::remove(&file)?;
+        }
+        let config = fs::read(&file).ok().and_then(|bytes| BgpConfig::decode(&*bytes).ok()).unwrap_or_default();
+        speaker.configure(config.clone());
+        let routes = Arc::new(Mutex::new(Routes {
+            speaker: speaker.clone(),
+            lifetimes: Lifetimes::open()?,
+            linger: if options.route_link.is_some() { Duration::ZERO } else { LINGER },
+            permit: permit.clone(),
+            hosted: None,
+            announced: None,
+        }));
+        let (shared, (thread, permits)) = (routes.clone(), channel());
+        let handle = thread::Builder::new().name("advertiser".to_owned()).spawn(move || run(&shared, &permits))?;
+        let permits = Permits { thread: thread.clone(), last: permit };
+        let (route_link, peering) = (options.route_link.clone(), Peering::new(Instant::now()));
+        Ok((Advertiser { routes, thread, speaker, route_link, config, file, peering }, permits, handle))
+    }
+
+    /// Removes the saved configuration, which has the peers' passwords.
+    pub fn forget(run_dir: &Path) -> io::Result<()> {
+        files::remove(&file(run_dir))
+    }
+
+    /// The name of the link for routed IPs, if the Node advertises any.
+    pub fn link(&self) -> Option<&str> {
+        self.route_link.as_deref().or((!self.config.policy.is_empty()).then_some(OWN_LINK))
+    }
+
+    pub fn configure(&mut self, config: BgpConfig) {
+        if config == self.config {
+            return;
+        }
+        if let Err(error) = files::put(&self.file, &config.encode_to_vec(), 0o600) {
+            warn!(%error, "cannot save the BGP configuration; after a restart, the speaker will wait for the leader");
+            drop(files::remove(&self.file));
+        }
+        self.speaker.configure(config.clone());
+        (self.config, self.peering) = (config, Peering::new(Instant::now()));
+    }
+
+    /// Names the routed IPs that have their SNAT. Returns those that the kernel refuses, which are not advertised.
+    pub fn host(&self, hosted: Placed, is_any_missing: bool) -> Vec<(IpAddr, io::Error)> {
+        let mut routes = lock(&self.routes);
+        routes.hosted = Some(hosted);
+        let refused = routes.update(is_any_missing);
+        if let Some(hosted) = &mut routes.hosted {
+            hosted.retain(|(address, _)| refused.iter().all(|(other, _)| other != address));
+        }
+        drop(self.thread.send(None));
+        refused
+    }
+
+    pub fn advertising(&mut self, now: Instant) -> Advertising {
+        let peers = self.speaker.peers();
+        let hosted = lock(&self.routes).hosted.clone().unwrap_or_default();
+        // The Node's own daemon may have the only session that the router takes.
+        let needs_session = self.route_link.is_none() && !self.config.policy.is_empty();
+        let faults = Family::BOTH.map(|family| {
+            let hosts = hosted.iter().any(|(address, _)| Family::of(*address) == family);
+            needs_session.then(|| self.peering.fault(family, &peers, hosts, now)).flatten()
+        });
+        Advertising { link: self.link().map(str::to_owned), faults, peers }
+    }
+
+    /// When [`Advertiser::advertising`] may change by the time alone.
+    pub fn due(&self, now: Instant) -> Option<Instant> {
+        self.peering.due(now)
+    }
+}
+
+/// It has a directory of its own, because [`files::put`] allows one writer in each.
+fn file(run_dir: &Path) -> PathBuf {
+    run_dir.join("bgp/config")
+}
+
+struct Routes {
+    speaker: Speaker,
+    lifetimes: Lifetimes,
+    linger: Duration,
+    permit: Permit,
+    /// It is `None` until the data plane has found what a predecessor has left. An announcement before that would end
+    /// the graceful restart without those routes.
+    hosted: Option<Placed>,
+    announced: Option<Epochs>,
+}
+
+impl Routes {
+    fn update(&mut self, is_forced: bool) -> Vec<(IpAddr, io::Error)> {
+        let Some(hosted) = &self.hosted else { return Vec::new() };
+        let (now, carried) = (Instant::now(), &self.permit.carried);
+        let end = self.permit.end.unwrap_or(now);
+        let wanted: Placed = hosted.iter().copied().filter(|(it, _)| now < end && carried.contains_key(it)).collect();
+        let epochs: Epochs = wanted.iter().map(|(address, _)| (*address, carried[address])).collect();
+        if self.announced.as_ref() != Some(&epochs) {
+            self.speaker.announce(self.announced.insert(epochs).clone());
+        }
+        self.lifetimes.set(wanted, end + self.linger, is_forced)
+    }
+
+    /// When the lease of the advertised IPs ends.
+    fn end(&self) -> Option<Instant> {
+        self.permit.end.filter(|_| self.announced.as_ref().is_some_and(|all| !all.is_empty()))
+    }
+}
+
+fn lock(routes: &Mutex<Routes>) -> MutexGuard<'_, Routes> {
+    routes.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// `None` among the permits says that the hosted IPs have changed.
+fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
+    let mut due = Instant::now() + IDLE;
+    loop {
+        let first = match permits.recv_timeout(due.saturating_duration_since(Instant::now())) {
+            Err(RecvTimeoutError::Disconnected) => break,
+            first => first.ok(),
+        };
+        let mut routes = lock(shared);
+        if let Some(permit) = first.into_iter().chain(permits.try_iter()).flatten().last() {
+            routes.permit = permit;
+        }
+        // The data plane's next pass reports an address that is missing.
+        routes.update(false);
+        let now = Instant::now();
+        due = [routes.end(), routes.lifetimes.due(now)].into_iter().flatten().fold(now + IDLE, Instant::min);
+    }
+    // The kernel goes on forwarding for the rest of the last lease, which may be the restart lease.
+    let mut routes = lock(shared);
+    routes.update(true);
+    routes.speaker.stop(routes.end().map(|end| end.saturating_duration_since(Instant::now())));
+}

@@ -1,0 +1,53 @@
+//! The nftables table `arp holdfast-fence`.
+//!
+//! Linux answers ARP for any of its addresses on any link. The lease is checked only on uplinks, so no other link may
+//! answer for an Egress IP, including one that appears while no agent runs.
+
+use std::io;
+use std::sync::OnceLock;
+
+use netlink_packet_netfilter::NetfilterProtoFamily;
+use netlink_packet_netfilter::nftables::InetHookNumber;
+use tracing::warn;
+
+use crate::netlink::ip::Networks;
+use crate::netlink::nft::{Field, Hook, Present, Rule, Table, TableId, Transaction};
+use crate::netlink::socket::Netlink;
+
+pub const TABLE: TableId = TableId(NetfilterProtoFamily::ARP, "holdfast-fence");
+const NF_ARP_OUT: InetHookNumber = InetHookNumber::Other(1);
+const ARPOP_REPLY: [u8; 2] = [0, 2];
+
+/// Adds what differs to a transaction, unless the kernel cannot filter ARP.
+pub fn update(
+    transaction: &mut Transaction,
+    netlink: &Netlink,
+    fenced: &Networks,
+    uplinks: &[String],
+) -> io::Result<()> {
+    let present = Present::read(netlink, TABLE)?;
+    if !present.is_empty() || is_supported(netlink) {
+        transaction.update(&table(fenced, uplinks), &present);
+    }
+    Ok(())
+}
+
+fn table(fenced: &Networks, uplinks: &[String]) -> Table {
+    let mut table = Table::new(TABLE);
+    table.networks("fenced", fenced);
+    let reply = Rule::arp().is(Field::Network(6, 2), ARPOP_REPLY).within(Field::Network(14, 4), "fenced");
+    let checked = uplinks.iter().map(|uplink| Rule::any().oifname(uplink).accept());
+    table.chain("replies", Some(Hook::Filter(NF_ARP_OUT, 0)), checked.chain([reply.discard()]));
+    table
+}
+
+fn is_supported(netlink: &Netlink) -> bool {
+    static IS_SUPPORTED: OnceLock<bool> = OnceLock::new();
+    *IS_SUPPORTED.get_or_init(|| {
+        let mut trial = Transaction::begin();
+        trial.declare(&table(&Networks::default(), &[]));
+        trial.remove_table(TABLE);
+        let why = "without CONFIG_NF_TABLES_ARP, a second interface on the LAN is not fenced unless it has an address";
+        trial.commit(netlink).inspect_err(|error| warn!(%error, "{why}")).is_ok()
+    })
+}

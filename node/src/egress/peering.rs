@@ -1,0 +1,65 @@
+//! Decides whether the speaker's sessions let the Node serve routed pools. No clock and no I/O.
+
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1::BgpPeerStatus;
+
+use crate::netlink::ip::Family;
+
+/// How long a Node keeps its routed IPs without a session: after a start or a new configuration, and after a loss.
+const START: Duration = Duration::from_secs(10);
+const RECONNECT: Duration = Duration::from_secs(2);
+
+pub struct Peering {
+    started: Instant,
+    /// Since when each family has had no session.
+    down_since: [Option<Instant>; 2],
+}
+
+impl Peering {
+    pub fn new(now: Instant) -> Peering {
+        Peering { started: now, down_since: [None; 2] }
+    }
+
+    /// Why no router learns the routes of a family. Only a Node that `hosts` such IPs is given time, because another
+    /// loses nothing by the fault, and must not be given any.
+    pub fn fault(&mut self, family: Family, peers: &[BgpPeerStatus], hosts: bool, now: Instant) -> Option<String> {
+        let is_up = peers.iter().any(|peer| peer.state == "Established" && family.pick(peer.ipv4, peer.ipv6));
+        let down_since = &mut self.down_since[family.pick(0, 1)];
+        *down_since = (!is_up).then_some(down_since.unwrap_or(now));
+        let since = (*down_since)?;
+        let is_fault = !hosts || now >= self.deadline(since);
+        is_fault.then(|| format!("no established BGP session carries {} routes", family.pick("IPv4", "IPv6")))
+    }
+
+    /// When the next fault is due.
+    pub fn due(&self, now: Instant) -> Option<Instant> {
+        self.down_since.iter().flatten().map(|since| self.deadline(*since)).filter(|it| *it > now).min()
+    }
+
+    fn deadline(&self, down_since: Instant) -> Instant {
+        (self.started + START).max(down_since + RECONNECT)
+    }
+}
+
+#[test]
+fn a_node_without_a_session_gets_no_ips_and_keeps_its_own_for_a_moment() {
+    let start = Instant::now();
+    let mut peering = Peering::new(start);
+    for (second, state, hosts, is_fault, due) in [
+        (0, "Connect", false, true, Some(10)),
+        (9, "Connect", true, false, Some(10)),
+        (10, "Connect", true, true, None),
+        (11, "Established", true, false, None),
+        (20, "Idle", true, false, Some(22)),
+        (21, "Established", true, false, None),
+        (30, "Idle", true, false, Some(32)),
+        (32, "Connect", true, true, None),
+    ] {
+        let at = |second| start + Duration::from_secs(second);
+        let peers = [BgpPeerStatus { state: state.to_owned(), ipv4: true, ..BgpPeerStatus::default() }];
+        let fault = peering.fault(Family::V4, &peers, hosts, at(second));
+        assert_eq!((fault.is_some(), peering.due(at(second))), (is_fault, due.map(at)), "after {second} s");
+        assert!(Peering::new(start).fault(Family::V6, &peers, false, start).is_some(), "the session has no IPv6");
+    }
+}

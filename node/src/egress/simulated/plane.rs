@@ -1,0 +1,169 @@
+//! A data plane that programs nothing, and reports what a healthy one would.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use holdfast_api::v1;
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::egress::data_plane::Event;
+use crate::egress::desired_state::DesiredState;
+use crate::egress::standing::{NEIGHBOURS, OrderId, Standing};
+use crate::egress::state::State;
+
+/// How long the probes for a duplicate IP take.
+const PROBING: Duration = Duration::from_millis(150);
+
+/// The state of a simulated agent. Times are by the wall clock, so that other processes can compare them.
+#[derive(Default)]
+pub struct Observed {
+    /// The streams on which a leader has granted it a lease.
+    pub sessions: u64,
+    /// When the last of them began.
+    pub joined: Option<SystemTime>,
+    /// When a leader last sent all routes.
+    pub listed: Option<SystemTime>,
+    /// The Egress IPs that it hosts.
+    pub hosted: usize,
+    /// How often it was assigned an IP that it did not have in that epoch.
+    pub taken: u64,
+    /// Its Pods whose Egress IP is hosted.
+    pub routed: usize,
+    /// The Egress Nodes of its Pods.
+    pub egress_nodes: BTreeSet<String>,
+    /// When `routed` or `egress_nodes` last changed.
+    pub rerouted: Option<SystemTime>,
+    pub(super) state: Arc<State>,
+}
+
+impl Observed {
+    /// How often its lease has expired while it hosted IPs.
+    pub fn lapses(&self) -> u64 {
+        self.state.lapses.get()
+    }
+
+    /// Why its last attempt at a session failed.
+    pub fn refusal(&self) -> Option<String> {
+        self.state.readings().refusal.clone()
+    }
+}
+
+struct Claim {
+    epoch: u64,
+    /// `None` once the IP is hosted.
+    probed_until: Option<Instant>,
+}
+
+pub struct Plane {
+    node: String,
+    /// Without the topology, of which thousands of copies would not fit into memory.
+    orders: DesiredState,
+    neighbours: Vec<String>,
+    received: OrderId,
+    claims: BTreeMap<IpAddr, Claim>,
+    is_leased: bool,
+    next: Standing,
+    sent: Standing,
+    session: UnboundedSender<Standing>,
+    observed: Rc<RefCell<Observed>>,
+}
+
+impl Plane {
+    pub fn new(node: String, session: UnboundedSender<Standing>, observed: Rc<RefCell<Observed>>) -> Plane {
+        Plane {
+            node,
+            orders: DesiredState::default(),
+            neighbours: Vec::new(),
+            received: OrderId::default(),
+            claims: BTreeMap::new(),
+            is_leased: true,
+            next: Standing::default(),
+            sent: Standing::default(),
+            session,
+            observed,
+        }
+    }
+
+    /// When [`Plane::report`] has news without an event.
+    pub fn due(&self) -> Option<Instant> {
+        self.claims.values().filter_map(|claim| claim.probed_until).min().filter(|_| self.is_leased)
+    }
+
+    pub fn take(&mut self, event: Event) {
+        if let Event::Leased(is_leased) = event {
+            self.is_leased = is_leased;
+        } else if let Event::Order(id, order) = event {
+            self.obey(id, *order);
+        }
+    }
+
+    fn obey(&mut self, id: OrderId, mut order: v1::NodeOrder) {
+        if let Some(topology) = order.topology.take() {
+            self.note_topology(&topology);
+        }
+        let mut observed = self.observed.borrow_mut();
+        // A stream's first order grants a lease.
+        if std::mem::replace(&mut self.received, id).stream != id.stream {
+            observed.sessions += 1;
+            observed.joined = Some(SystemTime::now());
+        }
+        if order.all_routes {
+            observed.listed = Some(SystemTime::now());
+        }
+        self.orders.add(order);
+        let DesiredState { assignments, routes, has_routes, .. } = &self.orders;
+        self.claims.retain(|address, claim| assignments.get(address).is_some_and(|it| it.epoch == claim.epoch));
+        if !has_routes {
+            return;
+        }
+        for (address, assignment) in assignments {
+            self.claims.entry(*address).or_insert_with(|| {
+                observed.taken += 1;
+                Claim { epoch: assignment.epoch, probed_until: Some(Instant::now() + PROBING) }
+            });
+        }
+        let local = || routes.values().filter(|route| route.node == self.node && !route.egress_node.is_empty());
+        let egress_nodes: BTreeSet<String> = local().map(|route| route.egress_node.clone()).collect();
+        let realised = local().filter(|route| route.realised).count();
+        let others = egress_nodes.iter().filter(|node| **node != self.node);
+        self.next.peers = others.chain(&self.neighbours).cloned().collect();
+        (self.next.applied, self.next.report.health) = (id, Some(v1::NodeHealth::default()));
+        observed.state.readings().routes = routes.values().filter(|route| route.selected).cloned().collect();
+        if realised != observed.routed || egress_nodes != observed.egress_nodes {
+            (observed.routed, observed.egress_nodes) = (realised, egress_nodes);
+            observed.rerouted = Some(SystemTime::now());
+        }
+    }
+
+    fn note_topology(&mut self, topology: &v1::Topology) {
+        let own = topology.nodes.iter().find(|it| it.name == self.node);
+        self.next.report.own_addresses = own.map(|it| it.addresses.clone()).unwrap_or_default();
+        // The next ones by name, and then the first.
+        let others = topology.nodes.iter().filter(|it| it.name != self.node);
+        let mut others: Vec<(bool, &String)> = others.map(|it| (it.name < self.node, &it.name)).collect();
+        if others.len() > NEIGHBOURS {
+            others.select_nth_unstable(NEIGHBOURS);
+        }
+        self.neighbours = others.into_iter().take(NEIGHBOURS).map(|(_, name)| name.clone()).collect();
+    }
+
+    /// Hosts the IPs whose probes have ended, and sends the standing if it has changed.
+    pub fn report(&mut self) {
+        let (now, is_leased) = (Instant::now(), self.is_leased);
+        let carried = self.claims.iter_mut().map(|(address, claim)| {
+            claim.probed_until.take_if(|until| is_leased && *until <= now);
+            let (address, realised) = (address.to_string(), claim.probed_until.is_none());
+            v1::CarriedAddress { address, epoch: claim.epoch, realised, ..Default::default() }
+        });
+        self.next.report.carried = carried.collect();
+        self.observed.borrow_mut().hosted = self.next.report.carried.iter().filter(|it| it.realised).count();
+        if self.sent != self.next {
+            self.sent.clone_from(&self.next);
+            drop(self.session.send(self.next.clone()));
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The link that has the addresses which the Node advertises as routes.
+//!
+//! One that is missing is made as a veth pair, which carries no traffic. Not every kernel has dummy links, and a bridge
+//! without ports may lose its carrier, for which a routing daemon would withdraw its addresses.
+
+use std::io;
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::RouteNetlinkMessage::{DelLink, NewLink, SetLink};
+use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+
+use super::network::{Link, Network};
+use super::socket::Netlink;
+
+/// The other end of the agent's own pair. Its alias is the name of the route link, which goes when it is removed.
+pub const PEER: &str = "holdfast-peer";
+
+/// Makes sure that the link of this name exists, and returns its index. A link of another program is left as it is.
+/// `network` is read again after a change.
+pub fn put(netlink: &Netlink, network: &mut Network, name: &str) -> io::Result<u32> {
+    if named(network, PEER).is_some_and(|peer| peer.alias != name || named(network, name).is_none()) {
+        remove(netlink, network)?;
+    }
+    let is_up = |name: &str| named(network, name).is_some_and(|link| link.flags.contains(LinkFlags::Up));
+    let is_missing = named(network, name).is_none();
+    if is_missing {
+        let peer = InfoData::Veth(InfoVeth::Peer(message(PEER, None)));
+        let info = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Veth), LinkInfo::Data(peer)]);
+        let pair = NewLink(message(name, Some(info)));
+        netlink.request(format!("creating the veth link {name}"), NLM_F_CREATE | NLM_F_EXCL, pair)?;
+    }
+    if is_missing || (named(network, PEER).is_some() && !(is_up(name) && is_up(PEER))) {
+        for mut end in [message(PEER, Some(LinkAttribute::IfAlias(name.to_owned()))), message(name, None)] {
+            let flags = LinkFlags::Up | LinkFlags::Noarp;
+            (end.header.flags, end.header.change_mask) = (flags, flags);
+            netlink.request(format!("opening {name}"), 0, SetLink(end))?;
+        }
+        *network = Network::read(netlink)?;
+    }
+    network.link_named(name).ok_or_else(|| io::Error::other(format!("{name} was removed")))
+}
+
+/// Removes the link if the agent has made it, and then reads `network` again.
+pub fn remove(netlink: &Netlink, network: &mut Network) -> io::Result<()> {
+    if named(network, PEER).is_some() {
+        netlink.request(format!("removing {PEER}"), 0, DelLink(message(PEER, None)))?;
+        *network = Network::read(netlink)?;
+    }
+    Ok(())
+}
+
+fn named<'a>(network: &'a Network, name: &str) -> Option<&'a Link> {
+    network.links.values().find(|link| link.name == name)
+}
+
+fn message(name: &str, attribute: Option<LinkAttribute>) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message.attributes = [LinkAttribute::IfName(name.to_owned())].into_iter().chain(attribute).collect();
+    message
+}
