@@ -18,14 +18,13 @@ use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::store::{Search, Subject, Whose};
 use holdfast_statemachine::{Change, Command, Rejection, Revision, StoreError};
 use opentelemetry::KeyValue;
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
-use tokio::task::JoinError;
 use tracing::warn;
 
 use crate::error::Error;
 use crate::grpc::{Gateway, GatewayOptions, Kubernetes};
 use crate::kubeconfig::Kubeconfig;
+use crate::threads::Threads;
 
 /// How long one proposal may take.
 const PROPOSAL: Duration = Duration::from_secs(10);
@@ -36,9 +35,6 @@ const HOLDERS: usize = 8;
 /// The threads of a bridge. There are more than most machines have cores, because making the status of a large pool keeps
 /// a thread for a tenth of a second, and a lost Node must not wait for that. So the kernel shares the cores among them.
 const THREADS: usize = 8;
-
-/// The longest time for which none of these threads looks at the network and the timers.
-const UNATTENDED_MAX: Duration = Duration::from_millis(20);
 
 /// A bridge that is ready to run.
 pub struct Bridge {
@@ -56,7 +52,7 @@ pub struct Bridge {
 impl Bridge {
     /// A bridge to the API server of the current kubeconfig, or of the cluster in which this Pod runs.
     pub async fn find(options: Options, gateway: Option<GatewayOptions>) -> Result<Bridge, Error> {
-        let (threads, client) = (Threads::start()?, Kubeconfig::default().client().await?);
+        let (threads, client) = (Threads::start("bridge", THREADS)?, Kubeconfig::default().client().await?);
         let token_client = Kubeconfig::default().client().await?;
         let gateway = gateway.map(|options| Arc::new(Gateway::new(options)));
         let options = Options { gateway: gateway.as_ref().map(|gateway| gateway.view.clone()), ..options };
@@ -87,46 +83,7 @@ impl Bridge {
     /// existing allocations were never imported.
     pub async fn run(self, node: Node) -> Unfit {
         let Bridge { threads, client, options, report, pods, .. } = self;
-        match threads.run(Box::pin(session::run(Here(node), client, options, report, pods))).await {
-            Ok(unfit) => unfit,
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
-    }
-}
-
-/// Threads that the replica does not use. Whatever the bridge computes, it keeps no heartbeat and no client waiting.
-struct Threads(Option<Runtime>);
-
-impl Threads {
-    fn start() -> std::io::Result<Threads> {
-        let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("bridge").enable_all().build()?;
-        Ok(Threads(Some(runtime)))
-    }
-
-    /// Runs a future on these threads until it ends, or until they are dropped.
-    ///
-    /// In tokio 1.54 the thread that waited for the network runs the task that it wakes, and no other thread takes its
-    /// place meanwhile (`Builder::enable_eager_driver_handoff` would change that, and is unstable). One long computation
-    /// would thus hold up all watches, although the other threads are idle. An empty task from outside wakes one of them,
-    /// which then takes that place.
-    async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Result<T, JoinError> {
-        let runtime = self.0.as_ref().expect("only dropping takes it");
-        let mut running = runtime.spawn(future);
-        loop {
-            match tokio::time::timeout(UNATTENDED_MAX, &mut running).await {
-                Ok(ended) => return ended,
-                Err(_) => drop(runtime.spawn(async {})),
-            }
-        }
-    }
-}
-
-impl Drop for Threads {
-    fn drop(&mut self) {
-        // Dropping a runtime waits for its threads, which must not happen on a thread of another one.
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
+        threads.run(Box::pin(session::run(Here(node), client, options, report, pods))).await
     }
 }
 
@@ -206,29 +163,5 @@ impl Ledger for Here {
             }
             Gap { after }
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::mpsc;
-
-    use super::*;
-
-    /// One task keeps its thread until another one has been woken. Timers stand in for the network, because one driver
-    /// serves both.
-    #[tokio::test]
-    async fn a_long_computation_holds_up_no_other_task() {
-        let both = async {
-            let (tell, told) = mpsc::channel();
-            tokio::spawn(async move {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-                tell.send(())
-            });
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            told.recv_timeout(Duration::from_secs(20))
-        };
-        let threads = Threads::start().expect("they start");
-        assert_eq!(threads.run(both).await.expect("it does not panic"), Ok(()));
     }
 }

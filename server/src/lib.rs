@@ -7,6 +7,7 @@
 //! | [`wire`] | conversion between protobuf messages and the ledger's types |
 //! | [`auth`] | authentication, authorization, and the audit log |
 //! | [`traces`], [`logging`] | OTLP traces, and logs |
+//! | `threads` | the runtimes that keep other work from delaying Raft |
 //! | [`grpc`] | the gRPC services |
 //! | [`archive`] | backups of snapshots and the log to a directory or S3 |
 //! | `metrics` | `/metrics`, `/livez` and `/readyz` |
@@ -28,6 +29,7 @@ mod metrics;
 pub mod path;
 mod security;
 pub mod serve;
+mod threads;
 pub mod traces;
 pub mod wire;
 

@@ -11,6 +11,7 @@ use holdfast_api::connection::Connect;
 use holdfast_api::connection::WINDOW_BYTES;
 use holdfast_api::raft::v1 as pb;
 use holdfast_api::raft::v1::peer_client::PeerClient;
+use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -29,6 +30,8 @@ pub(crate) struct Peers {
     channels: Arc<Mutex<HashMap<(String, Use), Channel>>>,
     connect: Connect,
     connect_timeout: Duration,
+    /// Raft's own, on which the connections run even if a request on a busier runtime needs one first.
+    runtime: Handle,
 }
 
 /// What a connection is for.
@@ -54,7 +57,13 @@ impl Use {
 
 impl Peers {
     pub(crate) fn new(connect: Connect, connect_timeout: Duration) -> Peers {
-        Peers { cluster: Arc::default(), channels: Arc::default(), connect, connect_timeout }
+        Peers {
+            cluster: Arc::default(),
+            channels: Arc::default(),
+            connect,
+            connect_timeout,
+            runtime: Handle::current(),
+        }
     }
 
     /// The cluster in which messages are sent and accepted; `None` before this replica belongs to one.
@@ -97,6 +106,7 @@ impl Peers {
                 .keep_alive_while_idle(true)
                 .initial_stream_window_size(4 << 20)
                 .initial_connection_window_size(8 << 20);
+            let _entered = self.runtime.enter();
             let channel = self.connect.channel(&endpoint);
             channels.insert(key, channel.clone());
             channel

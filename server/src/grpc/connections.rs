@@ -12,6 +12,7 @@ use futures::stream::{Stream, StreamExt, iter, unfold};
 use holdfast_listener::{Limits, Listener, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Sleep, sleep, timeout_at};
 use tokio_rustls::server::TlsStream;
@@ -23,16 +24,17 @@ use crate::auth::Connected;
 /// How long a client is waited for at an end: to close its side, or to agree on TLS with a server that stops.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The connections that a listener accepts. With `security`, each comes after its TLS handshake.
+/// The connections that a listener accepts. With `security`, each comes after its TLS handshake on `runtime`.
 ///
 /// After `stop` the listener closes, and the stream ends with the connections that clients have opened by then.
 pub(super) fn incoming(
     listener: TcpListener,
     security: Option<Security>,
+    runtime: Handle,
     stop: impl Future<Output = ()>,
-) -> impl Stream<Item = io::Result<Connection>> {
-    let state =
-        (Listener::new(listener, Limits::api()), Handshakes { security, running: JoinSet::new() }, Box::pin(stop));
+) -> impl Stream<Item = Connection> {
+    let handshakes = Handshakes { security, runtime, running: JoinSet::new() };
+    let state = (Listener::new(listener, Limits::api()), handshakes, Box::pin(stop));
     let batches = unfold(Some(state), |state| async move {
         let (mut listener, mut handshakes, mut stop) = state?;
         let next = tokio::select! {
@@ -45,12 +47,13 @@ pub(super) fn incoming(
             None => (handshakes.finish(listener).await, None),
         })
     });
-    batches.flat_map(iter).map(Ok)
+    batches.flat_map(iter)
 }
 
 /// The TLS handshakes in progress. The listener bounds their number and their duration.
 struct Handshakes {
     security: Option<Security>,
+    runtime: Handle,
     running: JoinSet<Option<Connection>>,
 }
 
@@ -85,7 +88,7 @@ impl Handshakes {
         let Some(Security { credentials, guard }) = self.security.clone() else {
             return Some(Connection { stream: Either::Left(socket), client, linger: None });
         };
-        self.running.spawn(async move {
+        let handshake = async move {
             let agreed = credentials.accept(socket).await;
             let (stream, certificate) =
                 agreed.inspect_err(|error| tracing::debug!(%from, %error, "TLS handshake failed")).ok()?;
@@ -97,7 +100,8 @@ impl Handshakes {
             }
             client.certificate = certificate;
             Some(Connection { stream: Either::Right(Box::new(stream)), client, linger: None })
-        });
+        };
+        self.running.spawn_on(handshake, &self.runtime);
         None
     }
 }
@@ -108,6 +112,13 @@ pub(super) struct Connection {
     client: Connected,
     /// Runs from when this side has ended.
     linger: Option<Pin<Box<Sleep>>>,
+}
+
+impl Connection {
+    /// Whether it has TLS without a client certificate, as those of agents do.
+    pub(super) fn needs_token(&self) -> bool {
+        matches!(self.stream, Either::Right(_)) && self.client.certificate.is_none()
+    }
 }
 
 impl tonic::transport::server::Connected for Connection {
@@ -176,8 +187,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port on loopback");
         let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
         client.write_all(b"never read").await.expect("it is open");
-        let mut last: Vec<_> = incoming(listener, None, async {}).collect().await;
-        let mut connection = last.pop().expect("the backlog is accepted").expect("a connection");
+        let mut last: Vec<_> = incoming(listener, None, Handle::current(), async {}).collect().await;
+        let mut connection = last.pop().expect("the backlog is accepted");
         connection.write_all(b"answer").await.expect("it is open");
         assert!(connection.shutdown().now_or_never().is_none(), "the client has not ended its side");
         let mut answer = String::new();

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{BoxStream, TryStreamExt};
 use holdfast_api::v1::{self, gateway_server, session_request};
 use holdfast_egress::{Event, Gateway, Hello, Responses, Term, record};
 use holdfast_raft::Node;
@@ -27,6 +28,8 @@ const ORDERS_MAX: usize = 1_024;
 /// The most characters of a reason that an agent gives. It may become a part of a status.
 const REASON_MAX: usize = 512;
 const WARNINGS_MAX: usize = 8;
+/// The most BGP sessions of one Node that are shown. A Node usually has two.
+const BGP_PEERS_MAX: usize = 64;
 /// How often a replica that has lost its quorum looks whether its term is over.
 const TERM_CHECK: Duration = Duration::from_secs(1);
 
@@ -135,6 +138,9 @@ fn sanitise(report: &mut v1::NodeReport) {
     if let Some(health) = &mut report.health {
         health.warnings.truncate(WARNINGS_MAX);
         health.unserved_pools.retain(|pool, _| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
+        health.routed_pools.retain(|pool| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
+        health.bgp_peers.truncate(BGP_PEERS_MAX);
+        reasons.extend(health.bgp_peers.iter_mut().flat_map(|it| [&mut it.address, &mut it.state, &mut it.error]));
         reasons.extend(health.unserved_pools.values_mut().chain(&mut health.warnings));
         reasons.extend([&mut health.ipv4_fault, &mut health.ipv6_fault]);
     }
@@ -145,7 +151,7 @@ fn sanitise(report: &mut v1::NodeReport) {
 
 #[tonic::async_trait]
 impl gateway_server::Gateway for GatewayService {
-    type SessionStream = ReceiverStream<Result<v1::SessionResponse, Status>>;
+    type SessionStream = BoxStream<'static, Result<v1::SessionResponse, Status>>;
 
     async fn session(
         &self,
@@ -157,9 +163,7 @@ impl gateway_server::Gateway for GatewayService {
             _ => None,
         };
         let agent = identify(&caller, hello.as_ref())?;
-        if let Err(why) = self.gateway {
-            return Err(refused(why));
-        }
+        self.gateway.as_ref().map_err(|why| refused(why))?.note_stream();
         if caller.role != Role::Node {
             Audit::begin(caller.clone(), "Session", vec![format!("Node {}", agent.node)]).end(["opened"], None);
         }
@@ -173,7 +177,8 @@ impl gateway_server::Gateway for GatewayService {
             requests,
             responses,
         ));
-        Ok(Response::new(ReceiverStream::new(unsent)))
+        let responses: Self::SessionStream = Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
+        Ok(Response::new(responses))
     }
 
     async fn describe(&self, _: Request<v1::DescribeRequest>) -> Result<Response<v1::DescribeResponse>, Status> {

@@ -26,6 +26,7 @@ mod proposal;
 mod replica;
 mod same_cluster;
 mod status;
+mod transport;
 mod usage;
 mod views;
 mod watch;
@@ -39,7 +40,6 @@ use std::time::{Duration, Instant};
 use axum::middleware;
 use futures::future::BoxFuture;
 use holdfast_api::FILE_DESCRIPTOR_SET;
-use holdfast_api::connection::WINDOW_BYTES;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1::agent_server::AgentServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
@@ -49,11 +49,11 @@ use holdfast_raft::Node;
 use tokio::net::TcpListener;
 use tokio::sync::watch::{Receiver, channel};
 use tonic::service::Routes;
-use tonic::transport::Server;
 use tonic_health::server::HealthReporter;
 
 pub use crate::auth as access;
 use crate::auth::Guard;
+use crate::threads::Threads;
 use agents::AgentService;
 use cluster::ClusterService;
 use gateway::GatewayService;
@@ -64,27 +64,13 @@ use ledger::LedgerService;
 pub use lost_pods::lost_pod_addresses;
 pub use replica::Replica;
 use same_cluster::SameCluster;
+pub use transport::ServeError;
 pub use usage::{Census, Waiters};
 
-/// Calls in progress on one connection.
-const CALLS_PER_CONNECTION: u32 = 1_024;
-/// A silent connection is asked for a sign of life this often, and closed after as long again.
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// How long calls in progress may go on once the server is to stop.
 pub const GRACE: Duration = Duration::from_secs(8);
 /// How often we look whether the replica is ready.
 const READY_CHECK: Duration = Duration::from_secs(1);
-
-/// Why a server ended by itself.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// The listener could not go on.
-    #[error("gRPC server: {0}")]
-    Transport(#[from] tonic::transport::Error),
-    /// The reflection service does not take the descriptors.
-    #[error("gRPC reflection descriptors: {0}")]
-    Descriptors(#[from] tonic_reflection::server::Error),
-}
 
 /// How a server proves who it is, and knows its clients.
 #[derive(Clone)]
@@ -122,7 +108,10 @@ async fn serve_node(
     let peers = node.peer_service();
     let agents = AgentServer::new(AgentService::new(node.clone(), kubernetes.clone()));
     let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
+    let threads = gateway.iter().flatten().next().map(|_| Threads::start("gateway", 1)).transpose()?;
     let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
+    // A new leader computes the routes of all Pods at once.
+    let leading = async { if let Some(threads) = &threads { threads.run(leading).await } else { leading.await } };
     let more = |routes: Routes| routes.add_service(peers).add_service(agents).add_service(GatewayServer::new(gateway));
     // The streams of agents never end by themselves. They end with `leading`.
     let shutdown = async {
@@ -163,16 +152,7 @@ async fn serve_replica<R: Replica>(
         Some(guard) => routes.layer(middleware::from_fn_with_state(guard, crate::auth::guard)),
         None => routes.layer(middleware::from_fn(crate::auth::unguarded)),
     });
-    let incoming = connections::incoming(listener, security, stopped(stopping.clone()));
-    let answering = Server::builder()
-        .max_concurrent_streams(CALLS_PER_CONNECTION)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE))
-        .add_routes(routes)
-        // tonic 0.14 stops at the end of `incoming`, and does so gracefully only if it was given a signal.
-        .serve_with_incoming_shutdown(incoming, std::future::pending());
+    let answering = transport::serve(routes, listener, security, stopped(stopping.clone()));
     let reporting = tokio::spawn(report_health(replica, health, stopping.clone()));
     let ended = tokio::select! {
         ended = async {
@@ -189,7 +169,7 @@ async fn serve_replica<R: Replica>(
         } => Ok(()),
     };
     reporting.abort();
-    Ok(ended?)
+    ended
 }
 
 async fn stopped(mut stopping: Receiver<bool>) {

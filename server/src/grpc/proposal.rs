@@ -89,5 +89,5 @@ fn kind_of(ledger: &Ledger, names: &[String]) -> PoolKind {
 
 /// Whether an action may have an address chosen, or take one from a StatefulSet that is not known yet.
 fn chooses(action: &Action) -> bool {
-    matches!(action, Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_))
+    matches!(*action.plain(), Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_))
 }

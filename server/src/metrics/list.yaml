@@ -633,6 +633,10 @@
       histogram: true
       labels: {step: [release, take]}
       panel: Egress IP move duration
+    - name: gateway_bgp_peers
+      help: BGP sessions of all agents by state
+      labels: {state: [established, down]}
+      panel: BGP sessions
   alerts:
     - name: HoldfastEgressBlocked
       severity: critical
@@ -665,6 +669,15 @@
         holdfast drain NODE` for each.
       shown_by:
         holdfast_gateway_sessions{state="vanished"}: [0, 2]
+    - name: HoldfastBGPPeerDown
+      severity: warning
+      expr: max by (namespace) (holdfast_gateway_bgp_peers{state="down"}) > 0
+      for: 2m
+      summary: "{{ $value }} BGP session(s) of the agents are down."
+      remedy: "`kubectl holdfast node list` names each Node and peer, and why the session failed."
+      shown_by:
+        holdfast_gateway_bgp_peers{state="down"}: [0, 1]
+        holdfast_gateway_bgp_peers{state="established"}: [4, 3]
 
 - title: Egress traffic
   source: gateway-agent
@@ -672,7 +685,7 @@
   per_pod: true
   metrics:
     - name: agent_lease_left_seconds
-      help: Time until this Node's lease on its egress IPs expires
+      help: Time until this Node's lease on its egress IPs expires; mostly 0 on an idle Node of a large cluster
       panel: Lease remaining
     - name: agent_lease_renewals_total
       help: Lease renewals granted by a leader

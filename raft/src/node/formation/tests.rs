@@ -20,7 +20,7 @@ struct Passive {
 
 fn start(config: NodeConfig) -> Passive {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("threads");
-    let replica = open(&config);
+    let replica = runtime.block_on(async { open(&config) });
     let service = PeerServer::new(PeerService::new(&replica));
     runtime.spawn(async move {
         let listener = bind(&config.address).await;

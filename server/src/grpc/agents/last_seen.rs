@@ -7,11 +7,19 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_api::pace::IPAM_HEARTBEAT;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 
-/// An agent that is silent for this long, which is three heartbeats, gives way to another.
-pub const SILENCE: Duration = Duration::from_secs(10);
+/// The pause between the heartbeats of each of so many agents. Up to 5,000 send about 500 a second together.
+pub fn pause(agents: usize) -> Duration {
+    Duration::from_millis(agents as u64 * 2).clamp(IPAM_HEARTBEAT, Duration::from_secs(10))
+}
+
+/// One of so many agents gives way to another when it has been silent for this long.
+pub fn silence(agents: usize) -> Duration {
+    pause(agents) * 3 + Duration::from_secs(1)
+}
 
 /// The heartbeats of the present term.
 #[derive(Default)]
@@ -33,21 +41,31 @@ impl LastSeen {
     }
 
     /// Whether some running agents may not have sent a heartbeat in this term yet.
-    pub fn is_early(&self, number: u64, now: Instant) -> bool {
+    pub fn is_early(&self, number: u64, silence: Duration, now: Instant) -> bool {
         let term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        term.as_ref().is_none_or(|term| term.number != number || now.saturating_duration_since(term.began) < SILENCE)
+        term.as_ref().is_none_or(|term| term.number != number || now.saturating_duration_since(term.began) < silence)
     }
 
     /// Notes a heartbeat. Returns `false` instead if another agent of the Node may live. `is_recorded` says whether the
     /// Node's recorded agent has this boot, and is `None` if the Node has none.
-    pub fn hear(&self, number: u64, agent: &PutAgent, is_recorded: Option<bool>, now: Instant) -> bool {
+    pub fn hear(
+        &self,
+        number: u64,
+        agent: &PutAgent,
+        is_recorded: Option<bool>,
+        silence: Duration,
+        now: Instant,
+    ) -> bool {
         let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         term.take_if(|term| term.number != number);
         let term = term.get_or_insert_with(|| Term { number, began: now, last: HashMap::new() });
         if is_recorded != Some(true) {
-            let is_recent = |at: Instant| now.saturating_duration_since(at) < SILENCE;
-            term.last.retain(|_, (_, at)| is_recent(*at));
-            let is_taken = term.last.get(&agent.node).is_some_and(|(boot, _)| *boot != agent.boot);
+            let is_recent = |at: Instant| now.saturating_duration_since(at) < silence;
+            // Only before the map would grow, so that a heartbeat costs the same in a cluster of any size.
+            if term.last.len() == term.last.capacity() && !term.last.contains_key(&agent.node) {
+                term.last.retain(|_, (_, at)| is_recent(*at));
+            }
+            let is_taken = term.last.get(&agent.node).is_some_and(|(boot, at)| *boot != agent.boot && is_recent(*at));
             if is_taken || (is_recorded.is_some() && is_recent(term.began)) {
                 return false;
             }
@@ -71,6 +89,6 @@ fn another_boot_waits_until_the_recorded_one_is_silent() {
     ] {
         let agent = PutAgent { node: "n".into(), machine: "m".into(), boot: boot.into() };
         let now = start + Duration::from_secs(second);
-        assert_eq!(heard.hear(term, &agent, is_recorded, now), expected, "{boot} at {second} s");
+        assert_eq!(heard.hear(term, &agent, is_recorded, silence(1), now), expected, "{boot} at {second} s");
     }
 }

@@ -154,6 +154,10 @@ impl AgentService {
         self.propose(call, commands).await?.map_or(Ok(()), |rejection| Err(rejected(&rejection)))
     }
 
+    fn silence(&self) -> Duration {
+        last_seen::silence(self.node.read(|ledger| ledger.tables().agents().len()))
+    }
+
     /// Records the agent, unless another one of its Node lives.
     async fn accept(&self, call: &Call) -> Result<(), Status> {
         let PutAgent { node, machine, boot } = &call.agent;
@@ -164,8 +168,9 @@ impl AgentService {
         if is_news {
             self.node.preview(&call.command(put.clone())).map_err(|rejection| rejected(&rejection))?;
         }
-        if !self.heard.hear(call.term, &call.agent, recorded.map(|(_, same_boot)| same_boot), Instant::now()) {
-            let seconds = last_seen::SILENCE.as_secs();
+        let silence = self.silence();
+        if !self.heard.hear(call.term, &call.agent, recorded.map(|(_, same_boot)| same_boot), silence, Instant::now()) {
+            let seconds = silence.as_secs();
             let todo = "if this persists, give each machine a unique Node name";
             return Err(refused(&format!(
                 "another agent for Node {node} sent a heartbeat in the last {seconds} s: {todo}"
@@ -243,7 +248,9 @@ impl AgentService {
                     // A restored ledger has sandboxes that ended long ago. An agent reports their ends once it has the
                     // list, and after its running sandboxes, so waiting here for its own would be in vain.
                     Some(Rejection::InUse { address, by, .. })
-                        if in_use && (by.node == call.agent.node || self.heard.is_early(call.term, Instant::now())) =>
+                        if in_use
+                            && (by.node == call.agent.node
+                                || self.heard.is_early(call.term, self.silence(), Instant::now())) =>
                     {
                         let why = format!("{address} is still attached to an earlier sandbox on Node {}", by.node);
                         return Err(Unattached::NotYet(why));
@@ -281,7 +288,8 @@ impl Agent for AgentService {
             let here = || ledger.tables().attachments_on(&call.agent.node);
             let listed = is_first || request.get_ref().recorded != Some(here().count() as u64);
             let attachments = if listed { here().map(messages::recorded).collect() } else { Vec::new() };
-            v1::HeartbeatResponse { listed, attachments }
+            let pause_ms = last_seen::pause(ledger.tables().agents().len()).as_millis().try_into().unwrap_or(u32::MAX);
+            v1::HeartbeatResponse { listed, attachments, pause_ms }
         })))
     }
 

@@ -1,0 +1,76 @@
+//! Serves HTTP/2 on the connections of the gRPC port, and those of agents on threads of their own.
+
+use std::convert::Infallible;
+use std::num::NonZero;
+use std::time::Duration;
+
+use futures::StreamExt;
+use holdfast_api::connection::WINDOW_BYTES;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::service::Routes;
+use tonic::transport::{Error, Server};
+
+use super::Security;
+use super::connections::{Connection, incoming};
+use crate::threads::Threads;
+
+/// Calls in progress on one connection.
+const CALLS_PER_CONNECTION: u32 = 1_024;
+/// A silent connection is asked for a sign of life this often, and closed after as long again.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+
+/// Why a server ended by itself.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The listener could not go on.
+    #[error("gRPC server: {0}")]
+    Transport(#[from] tonic::transport::Error),
+    /// The reflection service does not take the descriptors.
+    #[error("gRPC reflection descriptors: {0}")]
+    Descriptors(#[from] tonic_reflection::server::Error),
+    /// The system refuses more threads.
+    #[error("gRPC server: cannot start a thread: {0}")]
+    Threads(#[from] std::io::Error),
+}
+
+/// Runs until `stop` has resolved and all connections have ended.
+pub(super) async fn serve(
+    routes: Routes,
+    listener: TcpListener,
+    security: Option<Security>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let threads = security.as_ref().map(|_| Threads::start("agents", cores)).transpose()?;
+    let runtime = threads.as_ref().map_or_else(Handle::current, |it| it.handle().clone());
+    // The listener bounds the number of connections.
+    let ((agents, of_agents), (others, of_others)) = (unbounded_channel(), unbounded_channel());
+    let sort = move |connection: Connection| {
+        drop(if connection.needs_token() { &agents } else { &others }.send(connection));
+        std::future::ready(())
+    };
+    let accepting = async {
+        incoming(listener, security, runtime, stop).for_each(sort).await;
+        Ok(())
+    };
+    let for_agents = answer(routes.clone(), of_agents);
+    let for_agents = async { if let Some(threads) = &threads { threads.run(for_agents).await } else { Ok(()) } };
+    Ok(tokio::try_join!(accepting, Box::pin(answer(routes, of_others)), Box::pin(for_agents)).map(drop)?)
+}
+
+async fn answer(routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
+    let connections = UnboundedReceiverStream::new(connections).map(Ok::<_, Infallible>);
+    Server::builder()
+        .max_concurrent_streams(CALLS_PER_CONNECTION)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE))
+        .add_routes(routes)
+        // tonic 0.14 stops at the end of the connections, and does so gracefully only if it was given a signal.
+        .serve_with_incoming_shutdown(connections, std::future::pending())
+        .await
+}
