@@ -110,6 +110,11 @@ struct GatewayArgs {
     #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
     #[arg(value_parser = interface)]
     egress_interface: Option<String>,
+    /// Put Egress IPs that are in none of the Node's subnets on this interface, for the Node's own routing daemon to
+    /// advertise. It is created if it is missing
+    #[arg(long, env = "HOLDFAST_EGRESS_ROUTE_LINK", value_name = "NAME", requires = "egress_gateway")]
+    #[arg(value_parser = route_link)]
+    egress_route_link: Option<String>,
     /// Exempt these destinations from SNAT, in addition to Pods, Services and Nodes
     #[arg(long, env = "HOLDFAST_EGRESS_EXCEPT", value_name = "CIDR,...", value_delimiter = ',')]
     #[arg(value_parser = network, requires = "egress_gateway")]
@@ -165,6 +170,7 @@ impl GatewayArgs {
     fn options(self) -> Option<GatewayOptions> {
         self.egress_gateway.then_some(GatewayOptions {
             interface: self.egress_interface,
+            route_link: self.egress_route_link,
             except: self.egress_except,
             drops_unknown_pods: self.unknown_pods == "drop",
             keeps_without_quorum: self.lease_without_quorum == "keep",
@@ -203,6 +209,15 @@ fn network(text: &str) -> Result<IpNet, String> {
 fn interface(text: &str) -> Result<String, &'static str> {
     let is_name = (1..=15).contains(&text.len()) && !text.contains(|c: char| c.is_whitespace() || "/:,*".contains(c));
     is_name.then(|| text.to_owned()).ok_or("expected the name of one interface, such as eth0")
+}
+
+/// Linux would take a `%` for a pattern, and give the new link another name.
+fn route_link(text: &str) -> Result<String, &'static str> {
+    if GatewayOptions::RESERVED_LINKS.contains(&text) {
+        return Err("the agent uses this interface for another purpose; expected another name, such as egress0");
+    }
+    let name = interface(text).ok().filter(|name| !name.contains('%') && !matches!(name.as_str(), "." | ".."));
+    name.ok_or("expected the name of one interface, of at most 15 bytes, such as egress0")
 }
 
 fn mark_mask(text: &str) -> Result<u32, &'static str> {

@@ -16,9 +16,12 @@ pub enum Failure {
     /// The controller is unreachable, or refused the call.
     #[error("{}", escape::line(.0))]
     Client(#[from] ClientError),
-    /// The ledger refused a command.
-    #[error("{0}")]
+    /// The ledger or Kubernetes refused a request.
+    #[error("{}", escape::line(.0))]
     Refused(String),
+    /// The same, with several reasons.
+    #[error("{}", lines(.0))]
+    Refusals(Vec<String>),
     /// Manifests that cannot be read: nothing of them was applied.
     #[error("{}\nnothing was applied", lines(.0))]
     Manifests(Vec<Problem>),
@@ -52,6 +55,7 @@ impl Failure {
             Failure::Closed => 0,
             Failure::Client(error) => error.exit_code(),
             Failure::Refused(_)
+            | Failure::Refusals(_)
             | Failure::Manifests(_)
             | Failure::Objects(_)
             | Failure::Unwritable(_)
@@ -94,4 +98,10 @@ impl From<ArchiveError> for Failure {
 /// One line for each item.
 pub fn lines(problems: &[impl Display]) -> String {
     problems.iter().map(escape::line).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn each_refusal_stays_on_one_line() {
+    assert_eq!(Failure::Refused("a\nb".to_owned()).to_string(), "a\\nb");
+    assert_eq!(Failure::Refusals(vec!["a\nb".to_owned(), "c".to_owned()]).to_string(), "a\\nb\nc");
 }

@@ -12,7 +12,7 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose as Usage, Issuer,
 async fn endpoints_of_two_clusters_are_refused_even_if_one_comes_late() {
     let (mut one, mut other) = (LocalCluster::start(1, &[]), LocalCluster::start(1, &[]));
     let endpoints = [one.endpoints[0].clone(), other.endpoints[0].clone()];
-    for line in ["status", "check", "pool list", "settings set --policy spread"] {
+    for line in ["status", "check", "snapshot take", "pool list", "settings set --policy spread"] {
         let ran = run(command().args(line.split(' ')).args(["--endpoints", &endpoints.join(",")])).expect(1);
         assert!(ran.err.contains("different clusters") && endpoints.iter().all(|it| ran.err.contains(it)), "{ran:#?}");
     }

@@ -156,6 +156,14 @@ fn an_import_reads_every_form_of_a_range() {
 }
 
 #[test]
+fn a_bad_range_is_rejected_before_the_cluster_is_asked() {
+    for range in ["10.0.0.0", "10.0.0.0/32", "10.0.0.9-10.0.0.1/24"] {
+        let ran = run(command().args(["import", "--pool", "p", "--kubeconfig", "none", "--range", range])).expect(2);
+        assert!(ran.err.contains(range) && ran.err.contains("FIRST-LAST/LENGTH"), "{ran:#?}");
+    }
+}
+
+#[test]
 fn an_import_switches_copies_too_and_names_conflicts() {
     let ipam = json!({"type": "whereabouts", "range": "10.0.1.0/24"});
     let found = plan(&ipam, &[network("shop", "n", &ipam), pod("one", "shop/n", "10.0.1.1")]).expect("a plan");

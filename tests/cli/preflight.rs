@@ -201,6 +201,13 @@ fn an_account_that_may_not_read_storage_classes_gets_a_warning() {
 }
 
 #[test]
+fn only_the_gateway_asks_for_the_crd_of_bgp_policies() {
+    let texts = ["definition bgppolicies.crd.antrea.io", "all 6 required RBAC permissions are granted"];
+    Cluster::new().expect("--egress-gateway", 0, &texts);
+    assert!(!Cluster::new().run("--helm", |_| ()).expect(0).out.contains("bgppolicies"));
+}
+
+#[test]
 fn kubernetes_1_31_lacks_only_the_service_cidrs() {
     let cluster = Cluster { minor: "31", ..Cluster::new().with("servicecidrs", json!(404)) };
     cluster.expect("--ipam", 0, &["v1.31.0 is supported"]);

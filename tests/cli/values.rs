@@ -55,6 +55,8 @@ fn a_wrong_value_is_named_and_nothing_is_created() {
         (format!("{agent} --endpoints=https://{nobody}"), "--certificate-authority"),
         (format!("{agent} --egress-gateway --egress-except=10.0.0.0/33"), "prefix length"),
         (format!("{agent} --egress-gateway --egress-interface=eth0,eth1"), "one interface"),
+        (format!("{agent} --egress-gateway --egress-route-link=egress%d"), "one interface"),
+        (format!("{agent} --egress-gateway --egress-route-link=holdfast0"), "another purpose"),
         ("certs --dir=d --replica=a=10.0.0.1:7601".to_owned(), "without a port"),
         ("certs --dir=d --replica=admin=10.0.0.1".to_owned(), "two certificates are named admin"),
         ("snapshot set-aside --data-dir=d".to_owned(), "--data-dir d"),

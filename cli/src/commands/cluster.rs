@@ -273,7 +273,7 @@ pub async fn check(arguments: &ClientArguments) -> Result<(), Failure> {
         }
         Err(error) => wrong.push(format!("the members were not compared: {error}")),
     }
-    if wrong.is_empty() { Ok(()) } else { Err(Failure::Refused(lines(&wrong))) }
+    if wrong.is_empty() { Ok(()) } else { Err(Failure::Refusals(wrong)) }
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub struct ImportArgs {
     #[arg(required_unless_present = "range", conflicts_with = "range")]
     network: Option<Namespaced>,
     /// Import the default Pod network instead, with this range for each IP family: a CIDR, or FIRST-LAST/LENGTH
-    #[arg(long, requires = "pool")]
+    #[arg(long, requires = "pool", value_parser = import::checked_range)]
     range: Vec<String>,
     /// The gateway of a subnet whose configuration names none
     #[arg(long, value_name = "ADDRESS", value_parser = address)]

@@ -323,7 +323,7 @@ impl Verb {
             Verb::Settings(it) => settings::run(&it.arguments, it.verb).await,
             Verb::Member(it) => cluster::member(&it.arguments, it.verb).await,
             Verb::Leader(it) => cluster::leader(&it.arguments, it.verb).await,
-            Verb::Snapshot(verb) => snapshot::run(verb).await,
+            Verb::Snapshot(verb) => Box::pin(snapshot::run(verb)).await,
             Verb::Recover(args) => restore::recover(args).await,
             Verb::Migrate(args) => Box::pin(restore::migrate(args)).await,
             Verb::Check(it) => cluster::check(&it.arguments).await,

@@ -37,7 +37,8 @@ With the Egress gateway:
   LEASE       the longest that the Node's lease may still last, by the leader's clock
   TROUBLE     why the agent cannot host Egress IPs
   WITNESS     whether the agent vouches for other Nodes' leases while there is no leader
-  WARNINGS    why the Node cannot serve some pools or Pods, and settings to correct")]
+  BGP         established and all sessions of the agent's BGP speaker, as in 1/2
+  WARNINGS    why the Node cannot serve some pools or Pods, BGP sessions that are down, and settings to correct")]
     List {
         #[command(flatten)]
         options: ListOptions,
@@ -188,6 +189,7 @@ impl ListView for NodeWithSession {
         "LEASE",
         "TROUBLE",
         "WITNESS",
+        "BGP",
         "WARNINGS",
         "PROBLEMS",
     ];
@@ -200,12 +202,14 @@ impl ListView for NodeWithSession {
 
     fn lines(&self) -> Vec<Vec<String>> {
         let unknown = || v1::NodeSession { state: UNKNOWN.into(), ..Default::default() };
-        let v1::NodeSession { state, lease_left_ms, trouble, witness, warnings, .. } =
+        let v1::NodeSession { state, lease_left_ms, trouble, witness, warnings, bgp_peers, .. } =
             self.session.clone().unwrap_or_else(unknown);
         let left = Duration::from_millis(lease_left_ms);
         let lease = if left.is_zero() { String::new() } else { format!("{:.1}s", left.as_secs_f64()) };
         let witness = self.session.as_ref().map_or(UNKNOWN, |_| if witness { "yes" } else { "no" }).to_owned();
-        let cells = [state, lease, trouble, witness, warnings.join("; "), self.node.problems()];
+        let established = bgp_peers.iter().filter(|peer| peer.state == "Established").count();
+        let bgp = if bgp_peers.is_empty() { String::new() } else { format!("{established}/{}", bgp_peers.len()) };
+        let cells = [state, lease, trouble, witness, bgp, warnings.join("; "), self.node.problems()];
         vec![self.node.node.lines().into_iter().flatten().chain(cells).collect()]
     }
 
@@ -333,16 +337,17 @@ mod tests {
         assert_eq!(last(&shown), ["one; two", "", ""]);
         assert_eq!(last(&join_problems(nodes(), None)), ["unknown", "unknown", ""]);
         let with_gateway = &NodeWithProblems::join(shown, v1::DescribeResponse::default())[0];
-        assert_eq!(with_gateway.lines()[0][11], "one; two");
+        assert_eq!(with_gateway.lines()[0][12], "one; two");
         assert_eq!(json!(with_gateway.to_json())["problems"], json!(["one", "two"]));
     }
 
     #[test]
     fn a_node_shows_its_session_or_that_it_has_none() {
         let nodes = || join_problems(["a", "b"].map(|name| node(name, false)).to_vec(), None);
-        let cells = |node: &NodeWithSession| node.lines()[0][6..11].join("|");
+        let cells = |node: &NodeWithSession| node.lines()[0][6..12].join("|");
         let (node, state, trouble) = ("a".into(), "active".into(), "no route".into());
         let (witness, warnings) = (true, vec!["one".into(), "two".into()]);
+        let peer = |state: &str| v1::BgpPeerStatus { state: state.into(), ..Default::default() };
         let sessions = vec![v1::NodeSession {
             node,
             state,
@@ -350,14 +355,16 @@ mod tests {
             lease_left_ms: 2_610,
             witness,
             warnings,
+            bgp_peers: vec![peer("Established"), peer("Connect")],
             ..Default::default()
         }];
         let shown =
             NodeWithProblems::join(nodes(), v1::DescribeResponse { enabled: true, sessions, ..Default::default() });
-        assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route|yes|one; two", "none|||no|"]);
+        assert_eq!([cells(&shown[0]), cells(&shown[1])], ["active|2.6s|no route|yes|1/2|one; two", "none|||no||"]);
         let session = &json!(shown[0].to_json())["session"];
         assert_eq!(session["leaseLeftMs"], 2_610);
+        assert_eq!(session["bgpPeers"][1]["state"], "Connect");
         assert_eq!([&session["witness"], &session["warnings"]], [&json!(true), &json!(["one", "two"])]);
-        assert_eq!(cells(&NodeWithProblems::join(nodes(), v1::DescribeResponse::default())[0]), "unknown|||unknown|");
+        assert_eq!(cells(&NodeWithProblems::join(nodes(), v1::DescribeResponse::default())[0]), "unknown|||unknown||");
     }
 }

@@ -39,11 +39,16 @@ fn remark(
 /// The answer for people.
 pub fn text(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
     let mut lines = vec![format!("It is scheduled to Node {}. {}", egress.node, egress.selection)];
+    let has_destinations = egress.paths.iter().any(|it| !it.destinations.is_empty());
     for path in &egress.paths {
         let destination = to.map(|to| format!(" to {to}")).unwrap_or_default();
         lines.push(format!("From {}{destination}: {}", path.pod_address, path.verdict));
+        let (name, destinations) =
+            (if has_destinations { path.egress.as_str() } else { "" }, path.destinations.join(", "));
         let exempt = if path.exempt.is_empty() && to.is_some() { "no" } else { &path.exempt };
-        let fields: [(&str, &str); 6] = [
+        let fields: [(&str, &str); 8] = [
+            ("Destinations:", &destinations),
+            ("Egress:", name),
             ("Source IP:", &path.source),
             ("Egress Node:", &path.egress_node),
             ("Source ports:", &path.source_ports),
@@ -81,7 +86,8 @@ mod tests {
             source_ports: "1024-2047".into(),
             rule: "yes".into(),
             tunnel: "up".into(),
-            exempt: String::new(),
+            egress: "web".into(),
+            ..Default::default()
         };
         let expected = "\
 It is scheduled to Node a. Egress web selects it.
@@ -103,6 +109,13 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
         let path = v1::EgressPath { pod_address, verdict, exempt, ..Default::default() };
         let shown = text(&selected(vec![path]), "::1".parse().ok());
         assert!(shown.ends_with("\nFrom ::2 to ::1: It is not SNATed.\n  Exempt:        it is a Node"), "{shown}");
+    }
+
+    #[test]
+    fn a_path_to_particular_destinations_names_them_and_its_egress() {
+        let (egress, destinations) = ("bank".into(), vec!["192.0.2.0/24".into(), "198.18.0.0/15".into()]);
+        let shown = text(&selected(vec![v1::EgressPath { egress, destinations, ..Default::default() }]), None);
+        assert!(shown.ends_with("\n  Destinations:  192.0.2.0/24, 198.18.0.0/15\n  Egress:        bank"), "{shown}");
     }
 
     #[test]

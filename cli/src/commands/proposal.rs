@@ -162,7 +162,7 @@ pub fn print(format: Format, results: &[v1::CommandResult]) -> Result<(), Failur
 
 fn fail_if_refused(results: &[v1::CommandResult], text: impl Fn(&v1::CommandResult) -> String) -> Result<(), Failure> {
     let refused: Vec<String> = results.iter().filter(|it| is_refused(it)).map(text).collect();
-    if refused.is_empty() { Ok(()) } else { Err(Failure::Refused(refused.join("\n"))) }
+    if refused.is_empty() { Ok(()) } else { Err(Failure::Refusals(refused)) }
 }
 
 fn print_results(format: Format, results: &[v1::CommandResult]) -> Result<(), Failure> {

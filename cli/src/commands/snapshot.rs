@@ -92,6 +92,8 @@ enum SnapshotVerb {
 pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
     match args.verb.unwrap_or(SnapshotVerb::Take(args.take.0)) {
         SnapshotVerb::Take(arguments) => {
+            // This fails if the endpoints belong to several Raft clusters.
+            arguments.client().await?;
             let answers = Answers::of(&arguments, async |client| client.snapshot(v1::SnapshotRequest {}).await).await?;
             answers.print(&arguments, &["ENDPOINT", "INDEX"], |at, it| vec![at.to_owned(), it.index.to_string()])
         }

@@ -147,7 +147,7 @@ impl DevRun {
             commands::value(args.output, &commands::fetch_export(&self.client, Reading::default()).await?)?;
             0
         };
-        let refused = Failure::Refused(applied.refused.join("\n"));
+        let refused = Failure::Refusals(applied.refused.clone());
         match files {
             None if applied.refused.is_empty() => Ok(()),
             None => Err(refused),

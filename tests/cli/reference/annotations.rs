@@ -16,9 +16,10 @@ struct Annotation {
 }
 
 const LAST_VALID: &str = "the last valid value";
+const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-const ALL: [Annotation; 16] = [
+const ALL: [Annotation; 20] = [
     Annotation {
         name: annotations::POOLS,
         objects: "Pod template, Pod, Namespace",
@@ -130,6 +131,35 @@ const ALL: [Annotation; 16] = [
         text: "With the [egress gateway](../egress-gateway.md), the only Node that may host the static IP.",
         default: "any Node that has the IP",
         fallback: "no Node",
+    },
+    Annotation {
+        name: annotations::DESTINATIONS,
+        objects: "Egress",
+        text: "With the [egress gateway](../egress-gateway.md#destinations), the CIDRs to which the Egress applies, \
+               comma-separated.",
+        default: "all destinations",
+        fallback: REFUSED,
+    },
+    Annotation {
+        name: annotations::EXCLUDED_DESTINATIONS,
+        objects: "Egress",
+        text: "The CIDRs to which it does not apply, comma-separated.",
+        default: "none",
+        fallback: REFUSED,
+    },
+    Annotation {
+        name: annotations::BALANCE,
+        objects: "Egress",
+        text: "[Which of its IPs](../egress-gateway.md#several-ips) a Pod uses: `first`, `spread` or `zone`.",
+        default: "`first`",
+        fallback: REFUSED,
+    },
+    Annotation {
+        name: annotations::ROUTER_ID,
+        objects: "Node",
+        text: "The router ID of the Node's BGP speaker, as an IPv4 address.",
+        default: "the Node's IPv4 address, or else a hash of its name",
+        fallback: "the default",
     },
     Annotation {
         name: annotations::CAPACITY,
