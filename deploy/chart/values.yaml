@@ -50,6 +50,8 @@ agent:
   ipam: true
   # Host egress IPs and SNAT to them. If your CNI has its own IPAM, set `ipam: false`. See docs/egress-gateway.md.
   egressGateway: false
+  # The interface on which the Nodes' own BGP daemon finds routed egress IPs, such as egress0. See docs/bgp.md.
+  egressRouteLink: ""
   # Options of `holdfast agent` as environment variables, such as HOLDFAST_UNKNOWN_PODS: drop
   options: {}
   # CNI network configurations (*.conflist) by file name, as strings or objects, for the ConfigMap holdfast-networks.

@@ -5,6 +5,249 @@ kind: CustomResourceDefinition
 metadata:
   labels:
     holdfast.dev/crds: standalone
+  name: bgppolicies.crd.antrea.io
+spec:
+  group: crd.antrea.io
+  names:
+    kind: BGPPolicy
+    plural: bgppolicies
+    singular: bgppolicy
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - description: The Nodes' AS number
+      jsonPath: .spec.localASN
+      name: Local ASN
+      type: integer
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - description: Number of Nodes that the policy applies to
+      jsonPath: .status.effectiveNodes
+      name: Nodes
+      type: integer
+    - description: Whether the spec is in effect
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+      name: Accepted
+      type: string
+    - description: Whether Holdfast serves every field that is set
+      jsonPath: .status.conditions[?(@.type=="Supported")].status
+      name: Supported
+      type: string
+    - description: Why the spec is not in effect
+      jsonPath: .status.conditions[?(@.type=="Accepted")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: BGPPolicy makes the selected Nodes advertise their egress IPs to BGP peers.
+        properties:
+          spec:
+            properties:
+              advertisements:
+                properties:
+                  egress:
+                    description: If set ({}), each Node advertises its routed egress IPs.
+                    type: object
+                  pod:
+                    description: Ignored by Holdfast, which advertises only egress IPs.
+                    type: object
+                  service:
+                    description: Ignored by Holdfast, which advertises only egress IPs.
+                    properties:
+                      ipTypes:
+                        items:
+                          enum:
+                          - ClusterIP
+                          - LoadBalancerIP
+                          - ExternalIP
+                          type: string
+                        type: array
+                    type: object
+                type: object
+              bgpPeers:
+                description: The routers that each selected Node connects to. Their passwords are in the Secret antrea-bgp-passwords in the controller's Namespace, under the keys ADDRESS-ASN, with - for each colon.
+                items:
+                  properties:
+                    address:
+                      description: The router's IP.
+                      maxLength: 45
+                      oneOf:
+                      - format: ipv4
+                      - format: ipv6
+                      type: string
+                    asn:
+                      description: The router's AS number.
+                      format: int64
+                      maximum: 4294967295
+                      minimum: 1
+                      type: integer
+                    bfd:
+                      description: Ignored by Holdfast, which has no BFD.
+                      properties:
+                        enabled:
+                          type: boolean
+                        minReceiveInterval:
+                          format: int32
+                          maximum: 60000
+                          minimum: 10
+                          type: integer
+                        minTransmitInterval:
+                          format: int32
+                          maximum: 60000
+                          minimum: 10
+                          type: integer
+                        multiplier:
+                          format: int32
+                          maximum: 255
+                          minimum: 2
+                          type: integer
+                      required:
+                      - enabled
+                      type: object
+                    gracefulRestartTimeSeconds:
+                      default: 120
+                      description: Ignored by Holdfast, whose graceful restart lasts as long as the agent's restart lease.
+                      format: int32
+                      maximum: 3600
+                      minimum: 1
+                      type: integer
+                    holdTimeSeconds:
+                      description: Ignored by Holdfast, which offers a hold time of 3 seconds.
+                      format: int32
+                      maximum: 65535
+                      minimum: 0
+                      type: integer
+                    keepaliveTimeSeconds:
+                      description: Ignored by Holdfast, which derives it from the hold time.
+                      format: int32
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                    multihopTTL:
+                      default: 1
+                      description: The IP TTL of the session's packets.
+                      format: int32
+                      maximum: 255
+                      minimum: 1
+                      type: integer
+                    port:
+                      default: 179
+                      description: The router's TCP port.
+                      format: int32
+                      maximum: 65535
+                      minimum: 1
+                      type: integer
+                  required:
+                  - address
+                  - asn
+                  type: object
+                type: array
+              confederation:
+                description: Ignored by Holdfast, which always uses localASN.
+                properties:
+                  identifier:
+                    format: int64
+                    maximum: 4294967295
+                    minimum: 1
+                    type: integer
+                  memberASNs:
+                    items:
+                      format: int64
+                      maximum: 4294967295
+                      minimum: 1
+                      type: integer
+                    type: array
+                type: object
+              listenPort:
+                default: 179
+                description: Ignored by Holdfast, which connects to its peers and never listens.
+                format: int32
+                maximum: 65535
+                minimum: 1
+                type: integer
+              localASN:
+                description: The AS number of the selected Nodes.
+                format: int64
+                maximum: 4294967295
+                minimum: 1
+                type: integer
+              nodeSelector:
+                description: Selects Nodes. If several policies select a Node, the oldest applies.
+                properties:
+                  matchExpressions:
+                    items:
+                      properties:
+                        key:
+                          type: string
+                        operator:
+                          enum:
+                          - In
+                          - NotIn
+                          - Exists
+                          - DoesNotExist
+                          type: string
+                        values:
+                          items:
+                            pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
+                            type: string
+                          type: array
+                      type: object
+                    type: array
+                  matchLabels:
+                    additionalProperties:
+                      pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
+                      type: string
+                    type: object
+                type: object
+            required:
+            - nodeSelector
+            - localASN
+            type: object
+          status:
+            properties:
+              conditions:
+                description: The Accepted, Supported, Authenticated and AppliedToAll conditions.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      description: The metadata.generation that the condition is based on.
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  type: object
+                type: array
+              effectiveNodes:
+                description: Number of those that no older policy selects.
+                type: integer
+              selectedNodes:
+                description: Number of Nodes that nodeSelector matches.
+                type: integer
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  labels:
+    holdfast.dev/crds: standalone
   name: egresses.crd.antrea.io
 spec:
   group: crd.antrea.io

@@ -26,6 +26,10 @@ A test checks that Helm and kustomize render the same objects.
 {{- if $values.prometheus }}
   {{- $paths = concat $paths (list "files/options/prometheus/monitor.yaml" "files/options/prometheus/alerts.yaml") }}
 {{- end }}
+{{- with $values.agent.egressRouteLink }}
+  {{- if not $values.agent.egressGateway }}{{ fail "agent.egressRouteLink requires agent.egressGateway=true" }}{{ end }}
+  {{- $_ := set $values.agent "options" (merge (dict) $values.agent.options (dict "HOLDFAST_EGRESS_ROUTE_LINK" .)) }}
+{{- end }}
 {{- /* The values of the egress gateway's JSON patches, keyed by file and by patched field. */ -}}
 {{- $gateway := dict }}
 {{- if $values.agent.egressGateway }}
@@ -34,6 +38,7 @@ A test checks that Helm and kustomize render the same objects.
   {{- else if not $values.agent.enabled }}
     {{- fail "agent.egressGateway requires agent.enabled=true" }}
   {{- end }}
+  {{- $paths = append $paths "files/options/egress-gateway/bgp.yaml" }}
   {{- range $file := list "agents" "replicas" "role" }}
     {{- $fields := dict }}
     {{- range fromYamlArray ($.Files.Get (printf "files/options/egress-gateway/%s.yaml" $file)) }}

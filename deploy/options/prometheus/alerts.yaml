@@ -272,6 +272,14 @@ spec:
           annotations:
             summary: "{{ $value }} agents became unreachable at once, so failover of their egress IPs is suspended."
             description: "Look for a common cause, such as a rollout or a NetworkPolicy. If the Nodes are really down, run `kubectl holdfast drain NODE` for each."
+        - alert: HoldfastBGPPeerDown
+          expr: max by (namespace) (holdfast_gateway_bgp_peers{state="down"}) > 0
+          for: 2m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} BGP session(s) of the agents are down."
+            description: "`kubectl holdfast node list` names each Node and peer, and why the session failed."
         - alert: HoldfastLeaseLapses
           expr: increase(holdfast_agent_lease_lapses_total[15m]) > 2.5
           for: 0m
