@@ -17,9 +17,10 @@ pub struct LocalCluster {
     pub endpoints: Vec<String>,
     /// The build that a replica runs when it is next started.
     pub binary: PathBuf,
+    /// The variables that it gets then.
+    pub environment: Vec<(String, String)>,
     directory: TempDir,
     options: Vec<String>,
-    environment: Vec<(String, String)>,
 }
 
 impl LocalCluster {
@@ -44,9 +45,9 @@ impl LocalCluster {
             replicas: (0..size).map(|_| None).collect(),
             endpoints,
             binary: binary(),
+            environment: environment.iter().map(text).collect(),
             directory: tempfile::tempdir().expect("a temporary directory"),
             options: options.iter().map(ToString::to_string).collect(),
-            environment: environment.iter().map(text).collect(),
         };
         for at in 0..size {
             group.start_replica(at);

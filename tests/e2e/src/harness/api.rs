@@ -35,6 +35,8 @@ pub enum Kind {
     ExternalIpPool,
     /// Egress.
     Egress,
+    /// BGPPolicy.
+    BgpPolicy,
     /// `holdfast.dev/v1beta1` Reservation.
     Reservation,
     /// Antrea's heartbeat of its controller.
@@ -67,6 +69,7 @@ impl Kind {
             Kind::IpPool => ("crd.antrea.io", "v1beta1", "IPPool", "ippools"),
             Kind::ExternalIpPool => ("crd.antrea.io", "v1beta1", "ExternalIPPool", "externalippools"),
             Kind::Egress => ("crd.antrea.io", "v1beta1", "Egress", "egresses"),
+            Kind::BgpPolicy => ("crd.antrea.io", "v1alpha1", "BGPPolicy", "bgppolicies"),
             Kind::Reservation => ("holdfast.dev", "v1beta1", "Reservation", "reservations"),
             Kind::AntreaControllerInfo => ("crd.antrea.io", "v1beta1", "AntreaControllerInfo", "antreacontrollerinfos"),
             Kind::Lease => ("coordination.k8s.io", "v1", "Lease", "leases"),

@@ -249,6 +249,7 @@ async fn clear(api: &Api) {
         Kind::StatefulSet,
         Kind::Pod,
         Kind::Egress,
+        Kind::BgpPolicy,
         Kind::IpPool,
         Kind::ExternalIpPool,
         Kind::Node,

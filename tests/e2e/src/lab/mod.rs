@@ -9,6 +9,7 @@ pub mod metrics;
 pub mod nftables;
 pub mod objects;
 pub mod observer;
+pub mod racks;
 pub mod replicas;
 pub mod route;
 pub mod ticker;
@@ -123,6 +124,7 @@ impl Lab {
         self.start_api_server();
         self.objects.heal();
         self.replicas.set_options(&[]);
+        self.replicas.set_idling(false);
         self.revive();
         for node in self.replicas.nodes().iter().filter(|node| node.drained) {
             self.replicas.holdfast(&format!("undrain {}", node.name));

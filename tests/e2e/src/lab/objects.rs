@@ -19,11 +19,11 @@ pub struct Objects {
 }
 
 fn namespace(kind: Kind) -> &'static str {
-    if kind == Kind::Pod { "default" } else { "" }
+    if matches!(kind, Kind::Pod | Kind::Secret) { "default" } else { "" }
 }
 
 /// The `appliedTo` that selects Pods by their names.
-fn applied_to<P: ToString>(pods: &[P]) -> Value {
+pub fn applied_to<P: ToString>(pods: &[P]) -> Value {
     let names: Vec<String> = pods.iter().map(ToString::to_string).collect();
     json!({"podSelector": {"matchExpressions": [{"key": "app", "operator": "In", "values": names}]}})
 }
@@ -62,7 +62,9 @@ impl Objects {
 
     /// Undoes what a case has done.
     pub fn heal(&self) {
-        self.delete_all(Kind::Egress, &ListParams::default());
+        for kind in [Kind::Egress, Kind::BgpPolicy, Kind::Secret] {
+            self.delete_all(kind, &ListParams::default());
+        }
         let others = POOLS.map(|pool| format!("metadata.name!={pool}")).join(",");
         self.delete_all(Kind::ExternalIpPool, &ListParams::default().fields(&others));
         for number in NODES {
@@ -89,7 +91,13 @@ impl Objects {
         self.set_capacities(None);
         for node in NODES {
             self.patch(Kind::Node, &Host::Node(node).to_string(), &json!({"spec": {"unschedulable": null}}));
+            self.set_zone(Host::Node(node), None);
         }
+    }
+
+    pub fn set_zone(&self, node: Host, zone: Option<&str>) {
+        let labels = json!({"topology.kubernetes.io/zone": zone});
+        self.patch(Kind::Node, &node.to_string(), &json!({"metadata": {"labels": labels}}));
     }
 
     pub fn create(&self, kind: Kind, object: &Value) {

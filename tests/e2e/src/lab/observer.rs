@@ -7,10 +7,10 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::sys::socket::{self, AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockProtocol, SockType, sockopt};
 use nix::sys::time::TimeSpec;
 
-use super::frame::{Frame, question};
-use super::host::{MAIN, is_of_pools};
+use super::frame::{Content, Frame, question};
+use super::host::{MAIN, is_of_pools, mac};
 use super::ticker::Ticker;
-use super::wait::as_soon_as;
+use super::wait::{as_soon_as, until};
 
 /// It listens at the router's port with one socket, so the frames are in the order of their arrival.
 pub struct Observer(Ticker<State>);
@@ -75,6 +75,23 @@ impl Observer {
         let mut state = self.0.state();
         state.receive();
         state.frames.iter().filter(|it| it.at > moment).copied().collect()
+    }
+
+    /// Waits until other Nodes send UDP from both IPs of `main`, which this Node has used after a moment. Returns the
+    /// longer of the two gaps since its last frame.
+    #[track_caller]
+    pub fn expect_gap(&self, node: u8, since: SystemTime) -> Duration {
+        let gaps = || {
+            let frames = self.since(since);
+            MAIN.map(|address| {
+                let of_address = || frames.iter().filter(move |it| it.source == address);
+                let first = of_address().find(|it| it.mac != mac(node) && it.content == Content::Udp)?;
+                let last = of_address().rfind(|it| it.mac == mac(node) && it.at < first.at)?;
+                first.at.duration_since(last.at).ok()
+            })
+        };
+        let gaps = until("packets leave by the next Node", gaps, |all| all.iter().all(Option::is_some));
+        gaps.into_iter().flatten().max().unwrap_or_default()
     }
 
     /// Returns all frames so far, and forgets them.

@@ -73,6 +73,18 @@ impl Replicas {
         }
     }
 
+    /// Restarts all, if needed, so that they let agents idle as in a large cluster, or no longer do. It takes a debug
+    /// build.
+    pub fn set_idling(&mut self, lets_idle: bool) {
+        let variable = ("FAILPOINT_NO_SAMPLE".to_owned(), String::new());
+        if self.group.environment.contains(&variable) != lets_idle {
+            self.group.environment.retain(|it| *it != variable);
+            self.group.environment.extend(lets_idle.then_some(variable));
+            self.kill_all();
+            self.heal();
+        }
+    }
+
     /// Starts those that are down, and waits until they are ready.
     pub fn heal(&mut self) {
         let down: Vec<usize> = (0..3).filter(|at| self.group.replicas[*at].is_none()).collect();

@@ -369,5 +369,6 @@ fn the_checked_in_definitions_are_current_and_labelled() {
     let control_plane = control_plane();
     let ours = control_plane.kubectl(&["get", "crd", "-l", "holdfast.dev/crds=standalone", "-o", "name"]).expect(0).out;
     let names: Vec<&str> = ours.lines().filter_map(|line| line.split_once('/')).map(|(_, name)| name).collect();
-    assert_eq!(names, ["egresses.crd.antrea.io", "externalippools.crd.antrea.io", "ippools.crd.antrea.io"]);
+    let plurals = ["bgppolicies", "egresses", "externalippools", "ippools"];
+    assert_eq!(names, plurals.map(|plural| format!("{plural}.crd.antrea.io")));
 }

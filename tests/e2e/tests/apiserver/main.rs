@@ -5,6 +5,7 @@ mod alerts;
 mod antrea;
 mod antrea_controller;
 mod base;
+mod bgp_policies;
 mod chart;
 mod collector;
 mod container;

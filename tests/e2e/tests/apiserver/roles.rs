@@ -88,12 +88,12 @@ async fn each_role_reaches_what_it_needs_and_no_agent_or_other_key() {
     }
     control_plane.kubectl(&[&["delete", "rolebinding", "-n=holdfast"][..], &ROLES].concat()).expect(0);
 
-    // `deploy/gateway` has all objects of the other bases. A new Role needs rows above.
+    // `deploy/gateway` has all objects of the other bases. A new Role needs rows above; `bgp_policies` tests its own.
     let manifest = control_plane.kubectl(&["kustomize", &format!("{ROOT}/deploy/gateway")]).expect(0).out;
     let objects: Vec<Value> = serde_saphyr::from_multiple(&manifest).expect("is YAML");
     let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
     let roles = of_kind("ClusterRole").chain(of_kind("Role")).filter_map(|role| role["metadata"]["name"].as_str());
-    let roles: Vec<&str> = roles.collect();
+    let roles: Vec<&str> = roles.filter(|name| *name != "holdfast-bgp").collect();
     assert_eq!(roles, ["holdfast", "holdfast-admin", "holdfast-certs", "holdfast-operator", "holdfast-viewer"]);
 
     // The CA's key is read only on the Nodes of the replicas.

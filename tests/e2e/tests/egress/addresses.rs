@@ -74,6 +74,8 @@ pub fn no_other_node_blocks_or_captures_a_static_address(lab: &mut Lab) {
     allow(lab, Some("node3"));
     expect_on(lab, None);
     // node2 is the incumbent until it has reported that it has obeyed.
+    let has_rules = || Node(2).shell("nft list ruleset").contains(&addresses[V4].to_string());
+    until("node2 has given the address up", has_rules, |it| !it);
     lab.agent(2).expect_renewals(3);
     allow(lab, None);
     lab.replicas.expect_obstacle(addresses[V4], "several Nodes have");

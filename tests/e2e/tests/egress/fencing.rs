@@ -13,7 +13,7 @@ use holdfast_e2e::lab::host::{Host, MAIN, NODES, SELECTED, mac};
 use holdfast_e2e::lab::nftables::{FLUSH, hold_commit_mutex};
 use holdfast_e2e::lab::objects::POOLS;
 use holdfast_e2e::lab::wait::until;
-use holdfast_e2e::lab::{self, Lab, uplink};
+use holdfast_e2e::lab::{self, Lab, racks, uplink};
 use holdfast_test_support::{seed, soak};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -82,7 +82,34 @@ fn all_faults() -> Vec<Fault> {
 }
 
 pub fn random_faults_never_give_an_address_two_nodes(lab: &mut Lab) {
-    let mut faults = all_faults();
+    play_all(lab, all_faults());
+}
+
+/// No probe finds a Node in another rack, so only the fence keeps two Nodes apart. A soak makes all kinds of faults.
+pub fn faults_never_give_a_routed_address_two_nodes(lab: &mut Lab) {
+    let mut faults = vec![
+        Fault::Stop("answered"),
+        Fault::Stop("fenced"),
+        Fault::Kill("addressed"),
+        Fault::CutOffTheGroup,
+        Fault::CutOffTheLan,
+        Fault::LoseNodeAndLeader,
+        Fault::Outage(Partition::ReplicasAndTunnel),
+        Fault::Flush { is_cut_off: true },
+    ];
+    if soak() {
+        faults = all_faults();
+        // A routed address is not probed for, and a new uplink would not be in a rack.
+        faults.retain(|fault| match fault {
+            Fault::Stop(step) | Fault::Kill(step) | Fault::KillLeader(step) => *step != "probed",
+            _ => !matches!(fault, Fault::RecreateUplink),
+        });
+    }
+    racks::build_with_speakers(lab);
+    play_all(lab, faults);
+}
+
+fn play_all(lab: &mut Lab, mut faults: Vec<Fault>) {
     let asked = std::env::var("HOLDFAST_FAULTS").map(|it| it.parse().expect("HOLDFAST_FAULTS is a number"));
     let count = if soak() { asked.unwrap_or(500) } else { faults.len() };
     let mut random = StdRng::seed_from_u64(seed());

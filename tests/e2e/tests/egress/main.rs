@@ -3,11 +3,14 @@
 //! The cases assert the order of events. They assert a time only if the manual promises it, and then with slack.
 
 mod addresses;
+mod bgp;
 mod connections;
 mod explain;
 mod fencing;
 mod health;
+mod idle;
 mod leases;
+mod links;
 mod neighbours;
 mod new_pods;
 mod operation;
@@ -16,6 +19,7 @@ mod ports;
 mod scale;
 mod selection;
 mod sources;
+mod steering;
 mod transactions;
 
 use std::process::ExitCode;
@@ -37,6 +41,9 @@ fn main() -> ExitCode {
         case!(selection::the_older_of_two_egresses_wins),
         case!(selection::nothing_leaves_while_an_egress_is_unplaced),
         case!(selection::an_unknown_pod_passes_or_is_held),
+        case!(steering::each_destination_has_the_egress_with_the_longest_prefix),
+        case!(steering::spread_pods_keep_their_address_until_it_is_lost),
+        case!(steering::a_pod_uses_the_address_in_its_zone_while_there_is_one),
         case!(new_pods::no_short_job_has_a_wrong_source),
         case!(new_pods::the_hold_of_an_unknown_source_expires),
         case!(new_pods::no_waiting_request_hangs),
@@ -52,6 +59,7 @@ fn main() -> ExitCode {
         case!(health::a_node_that_passes_no_traffic_is_not_eligible),
         case!(health::only_nodes_with_a_working_link_to_its_network_serve_a_pool),
         case!(health::a_cordoned_node_hands_its_addresses_over_if_another_has_room),
+        case!(links::the_fence_covers_unnumbered_multipath_and_second_links),
         case!(connections::all_survive_a_drain),
         case!(connections::a_former_egress_node_forwards_no_reply),
         case!(connections::those_of_other_nodes_survive_a_power_cut),
@@ -72,15 +80,23 @@ fn main() -> ExitCode {
         case!(transactions::a_node_whose_state_does_not_change_commits_none),
         case!(transactions::pod_churn_does_not_starve_iptables_save),
         case!(neighbours::their_marks_change_nothing_and_their_damage_is_repaired),
+        case!(bgp::a_policy_announces_both_families_and_a_wrong_password_is_shown),
+        case!(bgp::a_power_cut_costs_little_more_than_on_l2),
+        case!(bgp::the_newer_placement_wins_and_a_crash_leaves_no_route),
+        case!(bgp::a_drain_keeps_connections_and_an_upgrade_loses_no_packet),
+        case!(bgp::the_route_of_a_nodes_own_daemon_ends_with_the_lease),
+        case!(fencing::faults_never_give_a_routed_address_two_nodes),
         case!(scale::many_egresses_rest_and_fail_over),
     ];
     let failover: &[Case<Lab>] = &[
         case!(leases::no_address_lapses_when_leaders_are_killed),
         case!(leases::a_lease_may_be_shorter_than_an_election),
+        case!(links::a_short_lease_fails_over_soon_and_empties_the_route_link),
         case!(leases::without_a_quorum_addresses_are_dropped_or_kept),
         case!(leases::a_kept_address_is_not_taken_while_its_node_answers),
         case!(leases::placements_stay_when_half_of_the_agents_vanish),
         case!(leases::wrong_clocks_lengthen_no_lease),
+        case!(idle::a_node_stays_ready_gets_routes_at_once_and_takes_over),
         case!(outages::no_packet_is_lost_without_the_controller),
         case!(outages::a_node_that_is_cut_off_alone_loses_its_addresses),
         case!(outages::a_node_that_is_cut_off_during_an_outage_loses_its_addresses),

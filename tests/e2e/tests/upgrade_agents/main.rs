@@ -6,14 +6,16 @@ use std::process::ExitCode;
 
 use holdfast_e2e::case;
 use holdfast_e2e::cluster::runtime::{GROUP, Runtime};
+use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::{MAIN, NODES, SELECTED};
-use holdfast_e2e::lab::route::expect_sources;
+use holdfast_e2e::lab::host::{Host, MAIN, NODES, SELECTED, V4};
+use holdfast_e2e::lab::route::{Route, expect_sources};
 use holdfast_e2e::lab::{LEASE, Lab};
 use holdfast_e2e::lan::{self, Case, Suite};
 use holdfast_e2e::tools::released;
 use holdfast_test_support::{binary, command, run};
+use serde_json::json;
 
 /// Keeps the cluster at the version of the release, so that its replicas can be rolled back.
 const HOLD: &str = "settings set --rules-hold 1";
@@ -87,6 +89,21 @@ fn egress_ips_keep_their_node_and_fail_over_in_every_mix(lab: &mut Lab) {
     }
     assert!(lab.replicas.witnesses().is_empty(), "cluster version 1 has no witnesses");
     only_new_agents_are_witnesses(lab);
+    an_old_agent_drops_the_traffic_of_pods_with_destinations(lab);
+}
+
+/// The agent of node4 is still that of the release.
+fn an_old_agent_drops_the_traffic_of_pods_with_destinations(lab: &mut Lab) {
+    lab.replicas.move_to("main", &MAIN, 1);
+    let _flows = Flows::to_partner(&SELECTED);
+    let annotations = json!({"holdfast.dev/destinations": "203.0.113.0/24,2001:db8::/64"});
+    lab.objects.patch(Kind::Egress, "main", &json!({"metadata": {"annotations": annotations}}));
+    lab.objects.expect_denied("main", &["Node node4 is too old"]);
+    Route::new(SELECTED[3], Host::Outside, V4).expect_dropped();
+    expect_sources(&SELECTED[..3], MAIN);
+    replace_agent(lab, 4, &binary());
+    expect_sources(&SELECTED, MAIN);
+    lab.objects.expect_assigned("main", 1);
 }
 
 /// Ends the hold after the last mix, and rolls one agent back. That one knows no witnesses, so its lease ends with the
