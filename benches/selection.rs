@@ -5,6 +5,7 @@
 //! size, and includes the whole update for the gateway.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_bridge::gateway::{Rule, RunningPod, Selection};
@@ -59,7 +60,8 @@ fn put_egress(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
         selector
     };
     let created = CreationKey { seconds: n.into(), revision: 0, name: name("egress", n) };
-    let rule = Rule { created, is_accepted: true, namespaces: selector("stage", 0), pods: selector("app", app) };
+    let (namespaces, pods) = (selector("stage", 0), selector("app", app));
+    let rule = Rule { created, is_accepted: true, namespaces, pods, steering: Arc::default() };
     selection.put_egress(&name("egress", n), vec![rule]);
 }
 

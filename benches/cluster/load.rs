@@ -38,6 +38,8 @@ pub struct Measured {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub failed: u64,
+    /// Microseconds of CPU that the three servers together take for one write.
+    pub servers_cpu_us: f64,
     /// Microseconds of CPU for one write, by the role of the process and the name of the thread.
     pub cpu_us: BTreeMap<String, f64>,
     /// The mean microseconds of the steps of a write, if the cluster reports them.
@@ -55,7 +57,7 @@ impl Load {
             (0..self.clients).map(|number| tokio::spawn(write_until(connect(), number, begin..end, self.pause)));
         let clients: Vec<_> = clients.collect();
         tokio::time::sleep_until(begin.into()).await;
-        let before = cpu_nanos(processes, leader);
+        let (before, servers_before) = (cpu_nanos(processes, leader), cpu_seconds(processes));
         let (mut latencies, mut failed) = (histogram(), 0);
         for client in clients {
             let (own, own_failed) = client.await.expect("a client");
@@ -63,13 +65,14 @@ impl Load {
             failed += own_failed;
         }
         let writes = latencies.len() as f64;
+        let servers_cpu_us = (cpu_seconds(processes) - servers_before) * 1e6 / writes;
         let cpu_us = cpu_nanos(processes, leader).into_iter().map(|(threads, nanos)| {
             let used = nanos.saturating_sub(before.get(&threads).copied().unwrap_or_default());
             (threads, used as f64 / 1e3 / writes)
         });
         let [p50_ms, p99_ms] = [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3);
         let (per_second, cpu_us) = (writes / self.time.as_secs_f64(), cpu_us.collect());
-        Measured { per_second, p50_ms, p99_ms, failed, cpu_us, steps_us: Vec::new(), elections: None }
+        Measured { per_second, p50_ms, p99_ms, failed, servers_cpu_us, cpu_us, steps_us: Vec::new(), elections: None }
     }
 }
 
@@ -139,6 +142,23 @@ impl Asking {
 /// A histogram of microseconds, up to a minute.
 fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000, 3).expect("good bounds")
+}
+
+/// By the nearest rank.
+pub fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[(values.len() * percent).div_ceil(100) - 1]
+}
+
+/// The user and system time of these processes, with that of their threads that have exited.
+fn cpu_seconds(processes: [u32; 3]) -> f64 {
+    let ticks = processes.map(|process| {
+        let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("it runs");
+        // `utime` and `stime` are the 12th and 13th fields after the name, which may have spaces.
+        let (_, fields) = stat.rsplit_once(')').expect("a name in parentheses");
+        fields.split_whitespace().skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum::<u64>()
+    });
+    ticks.iter().sum::<u64>() as f64 / rustix::param::clock_ticks_per_second() as f64
 }
 
 /// The CPU time of the threads that run now. Threads whose names differ only in a number count together.

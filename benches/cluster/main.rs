@@ -1,6 +1,9 @@
-//! Measures the durable grants per second of three replicas in processes of their own, all on this machine.
+//! Measures durable grants on three replicas in processes of their own, all on this machine.
 //!
-//! `cargo xtask bench cluster --clients 1,64,256 --against etcd`
+//! `cargo xtask bench cluster` prints the cluster's rows of `docs/performance.md` in about four minutes. `table.rs` and
+//! `large_ledger.rs` describe their methods.
+//!
+//! `--clients` runs an experiment instead, such as `cargo xtask bench cluster --clients 1,64,256 --against etcd`.
 //!
 //! Every client has a connection of its own to the leader. It asks for one address per call, and waits for the answer
 //! before it asks for the next. The clusters that are compared take turns, and each run begins with empty directories
@@ -13,9 +16,11 @@
 mod bare;
 mod certificates;
 mod etcd;
+mod large_ledger;
 mod load;
-mod million;
 mod replicas;
+mod rows;
+mod table;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,39 +28,43 @@ use std::time::Duration;
 use clap::Parser;
 use rustix::process::Signal;
 
-use load::{Load, Measured};
+use load::{Load, Measured, percentile};
 use replicas::Replicas;
+use rows::Rows;
 
 #[derive(Parser)]
-#[command(about = "Durable grants per second of three replicas on this machine")]
+#[command(about = "Durable grants of three replicas on this machine")]
 struct Options {
-    /// Numbers of clients that ask at the same time, comma-separated.
-    #[arg(long, default_value = "64", value_delimiter = ',')]
+    /// Append the table's rows to this file, too.
+    #[arg(long, value_name = "FILE", conflicts_with = "clients")]
+    rows: Option<PathBuf>,
+    /// Take one short sample of each row, with a tenth of the Pods.
+    #[arg(long, conflicts_with = "clients")]
+    quick: bool,
+    /// Run an experiment with these numbers of concurrent clients, comma-separated.
+    #[arg(long, value_delimiter = ',')]
     clients: Vec<usize>,
     /// Seconds of each run, after one of warm-up.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, requires = "clients", default_value_t = 5)]
     seconds: u64,
     /// Runs of each group.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, requires = "clients", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// What to compare with, comma-separated: `etcd`, `tls` for this build with certificates, `etcd-tls`, `nothing` for
     /// calls of this build that do nothing, or the path of another build.
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, requires = "clients", value_delimiter = ',')]
     against: Vec<String>,
     /// Milliseconds that each client waits after an answer.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, requires = "clients", default_value_t = 0)]
     pause_ms: u64,
     /// Print how much CPU time the threads of each process take for a write, and how long its steps take.
-    #[arg(long)]
+    #[arg(long, requires = "clients")]
     threads: bool,
     /// Measure instead how long clients wait when the leader ends: so many times by SIGKILL, and as often by SIGTERM.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, requires = "clients", value_parser = clap::value_parser!(u32).range(1..))]
     failovers: Option<u32>,
-    /// Measure instead a million ordinals with Pods: memory, the start of a replica, and grants beside snapshots.
-    #[arg(long, conflicts_with = "failovers")]
-    million: bool,
     /// Options for `holdfast serve`, separated by spaces.
-    #[arg(long, default_value = "", allow_hyphen_values = true)]
+    #[arg(long, requires = "clients", default_value = "", allow_hyphen_values = true)]
     serve: String,
     /// Passed by `cargo bench`; ignored.
     #[arg(long, hide = true)]
@@ -83,12 +92,8 @@ impl Options {
 #[tokio::main]
 async fn main() {
     let options = Options::parse();
-    if options.million {
-        for name in options.groups() {
-            println!("{name}, a million ordinals with Pods:");
-            million::measure(&mut options.replicas(name).await.group).await;
-        }
-        return;
+    if options.clients.is_empty() {
+        table::measure(&Rows::new(options.rows.as_deref()), options.quick).await;
     }
     for clients in options.clients.iter().copied() {
         match options.failovers {
@@ -138,19 +143,9 @@ async fn writes(options: &Options, clients: usize) {
 async fn failovers(options: &Options, clients: usize, times: u32) {
     for (signal, called) in [(Signal::KILL, "SIGKILL"), (Signal::TERM, "SIGTERM")] {
         for name in options.groups() {
-            let mut replicas = options.replicas(name).await;
-            let mut waits = Vec::new();
-            for round in 0..times {
-                waits.push(replicas.longest_call(clients, signal, round).await.as_secs_f64() * 1e3);
-            }
+            let waits = options.replicas(name).await.failovers(clients, signal, times).await;
             let [p50, p99] = [50, 99].map(|percent| percentile(waits.clone(), percent));
             println!("{name}, {times} × {called}: longest call of {clients} clients: p50 {p50:.0} ms, p99 {p99:.0} ms");
         }
     }
-}
-
-/// By the nearest rank.
-fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[(values.len() * percent).div_ceil(100) - 1]
 }

@@ -88,9 +88,18 @@ impl Replicas {
         load.run(connect, self.processes(), leader).await
     }
 
+    /// Ends the leader so many times. Returns the longest call of each time, in milliseconds.
+    pub async fn failovers(mut self, clients: usize, signal: Signal, times: u32) -> Vec<f64> {
+        let mut waits = Vec::new();
+        for round in 0..times {
+            waits.push(self.longest_call(clients, signal, round).await.as_secs_f64() * 1e3);
+        }
+        waits
+    }
+
     /// Ends the leader while clients of all replicas ask for addresses, and starts it again. Returns how long the longest
     /// call took.
-    pub async fn longest_call(&mut self, clients: usize, signal: Signal, round: u32) -> Duration {
+    async fn longest_call(&mut self, clients: usize, signal: Signal, round: u32) -> Duration {
         // A replica that has just started or just been elected keeps its vote for a while.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         let asking = Asking::start((0..clients).map(|_| self.group.client()).collect(), round, Duration::ZERO);

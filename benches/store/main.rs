@@ -1,8 +1,5 @@
 //! What a grant costs a replica after it is committed: the ledger applies it, and sled stores it with its history and
-//! the digest. Other measurements are the cost of a question about a long history, how long the ledger is locked, and
-//! the memory of a million rows.
-
-mod million;
+//! the digest. Other measurements are the cost of a question about a long history, and how long the ledger is locked.
 
 use std::fs;
 use std::net::IpAddr;
@@ -11,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group};
+use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels, Observe, Observed,
     Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, Rebalance, ReleaseGrant,
@@ -475,15 +472,5 @@ fn longest_hold(_: &mut Criterion) {
     println!("longest hold of the lock: by writers {longest:?}, by readers {by_readers:?}");
 }
 
-fn millions(_: &mut Criterion) {
-    million::KINDS.into_iter().filter(|kind| is_asked_for(&format!("a million {kind}"))).for_each(million::measure);
-}
-
-criterion_group!(benches, apply, scattered, whole, history, longest_hold, millions);
-
-fn main() {
-    match std::env::var_os(million::OPEN) {
-        Some(path) => million::open(Path::new(&path)),
-        None => benches(),
-    }
-}
+criterion_group!(benches, apply, scattered, whole, history, longest_hold);
+criterion_main!(benches);

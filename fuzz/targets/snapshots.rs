@@ -34,7 +34,7 @@ fn count(records: &[u8]) -> u64 {
 }
 
 fn push_block(file: &mut Vec<u8>, tag: u8, payload: &[u8]) {
-    let head = [&[tag][..], &(payload.len() as u32).to_le_bytes()[..]].concat();
+    let head = [&[tag][..], &u32::try_from(payload.len()).expect("inputs are short").to_le_bytes()[..]].concat();
     let checksum = crc32fast::hash(&[&head[..], payload].concat());
     file.extend([&head[..], &checksum.to_le_bytes()[..], payload].concat());
 }

@@ -1,7 +1,7 @@
 //! Builds the binaries and the image that the test tiers run.
 //!
-//! Every debug build names the whole workspace. So dependencies have the features of `cargo test --workspace`, and are
-//! compiled once.
+//! Every build here names the whole workspace. So dependencies have the features of `cargo test --workspace`, and are
+//! compiled once for each profile.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::process::CommandExt;
@@ -52,10 +52,11 @@ pub fn next(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo build --workspace --locked --bin holdfast-next --features next-rules").run()?)
 }
 
-/// Builds `holdfast` for production, and returns its path.
-pub fn release(sh: &Shell) -> Result<PathBuf> {
-    cmd!(sh, "cargo build --release --locked").run()?;
-    Ok(directory("release").join("holdfast"))
+/// Builds these binaries and benchmarks with the release profile. `cargo bench --workspace` then compiles nothing.
+pub fn release(sh: &Shell, binaries: &[&str], benchmarks: &[&str]) -> Result<()> {
+    let binaries = binaries.iter().flat_map(|name| ["--bin", *name]);
+    let benchmarks = benchmarks.iter().flat_map(|name| ["--bench", *name]);
+    Ok(cmd!(sh, "cargo build --release --workspace --locked").args(binaries.chain(benchmarks)).run()?)
 }
 
 /// Builds the image of a binary, as `holdfast.tar` beside it.

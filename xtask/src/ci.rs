@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
-use crate::lint;
 use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, SIMULATION, Tier, UPGRADE_TO_NEXT};
+use crate::{bench, lint};
 
 /// Two tests or suites at a time keep two cores busy, and leave them enough time for leases and election timeouts.
 const THREADS: &str = "2";
@@ -45,7 +45,7 @@ pub fn run(sh: &Shell) -> Result<()> {
         );
     }
     ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier has failed");
-    Ok(())
+    bench::try_fleet(sh)
 }
 
 #[derive(Clone, Copy)]

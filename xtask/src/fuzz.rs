@@ -35,10 +35,11 @@ impl Fuzz {
         ensure!(which("c++").is_some(), "c++ is missing: install a C++ compiler to build libFuzzer");
         tools::install(sh, &[Tool::CargoFuzz])?;
         let cargo_fuzz = tools::directory()?.join("cargo-fuzz");
-        // The targets get the versions that the product is built with.
-        sh.copy_file("Cargo.lock", "fuzz/Cargo.lock")?;
+        // A run takes minutes, and a fully optimised build would take longer.
+        let _profile = sh.push_env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1");
+        let features = "fuzz-targets,libfuzzer-sys/link_libfuzzer";
         // Sanitizers need a nightly compiler, and our own code is safe Rust.
-        let build = ["--sanitizer", "none", "--codegen-units", "16"];
+        let build = ["--sanitizer", "none", "--codegen-units", "16", "--features", features];
         let time = format!("-max_total_time={}", self.seconds);
         let mut failed = Vec::new();
         for (name, seeds) in TARGETS.into_iter().filter(|(name, _)| self.target.as_ref().is_none_or(|it| it == name)) {

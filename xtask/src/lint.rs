@@ -20,8 +20,11 @@ pub fn run(sh: &Shell) -> Result<()> {
     cmd!(sh, "cargo fetch --locked").run()?;
     cmd!(sh, "{deny} --offline check bans licenses sources").run()?;
     // `--all-targets` would leave out the tests that have `test = false`.
-    cmd!(sh, "cargo clippy --workspace --lib --bins --benches --test * --features scenarios --locked -- -D warnings")
-        .run()?;
+    let targets = "--lib --bins --benches --test * --features scenarios,fuzz-targets".split(' ');
+    cmd!(sh, "cargo clippy --workspace {targets...} --locked -- -D warnings").run()?;
     cmd!(sh, "cargo clippy --locked --package holdfast-statemachine --features next-rules -- -D warnings").run()?;
-    Ok(cmd!(sh, "cargo doc --workspace --no-deps --locked").env("RUSTDOCFLAGS", "-D warnings").run()?)
+    // With clippy's features, the dependencies are checked already.
+    Ok(cmd!(sh, "cargo doc --workspace --no-deps --features scenarios,fuzz-targets --locked")
+        .env("RUSTDOCFLAGS", "-D warnings")
+        .run()?)
 }

@@ -1,5 +1,6 @@
 //! `cargo xtask`: every development task beyond `cargo run` and `cargo test --workspace`.
 
+mod bench;
 mod build;
 mod ci;
 mod dist;
@@ -96,17 +97,8 @@ enum Task {
         /// The image's NAME:TAG [default: the one in deploy/]
         name: Option<String>,
     },
-    /// Run a benchmark on a release build
-    Bench {
-        /// Its name in benches/Cargo.toml
-        name: String,
-        /// Measure this holdfast binary instead
-        #[arg(long, value_name = "FILE")]
-        binary: Option<PathBuf>,
-        /// The benchmark's own arguments
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
+    /// Measure a release build and print the table of docs/performance.md, or run one benchmark
+    Bench(bench::Bench),
     /// Start a local three-Node cluster with Holdfast, for experiments
     Cluster,
 }
@@ -172,7 +164,7 @@ fn run() -> Result<()> {
             let archive = std::path::absolute(archive.unwrap_or_else(|| build::target().join("holdfast.tar")))?;
             Ok(cmd!(sh, "deploy/image").arg(dist::build_static(sh)?.join("holdfast")).arg(archive).args(name).run()?)
         }
-        Task::Bench { name, binary, args } => bench(sh, &name, binary, &args),
+        Task::Bench(it) => it.run(sh),
         Task::Cluster => {
             tiers::KUBELET.prepare(sh)?;
             Ok(sh.cmd(build::directory("debug").join("playground")).run()?)
@@ -238,18 +230,4 @@ fn record(sh: &Shell, directory: &Path) -> Result<()> {
     ensure!(draft.join("surface.txt").exists(), "no test has written surface.txt");
     directory.parent().map(|parent| sh.create_dir(parent)).transpose()?;
     Ok(cmd!(sh, "mv --no-target-directory {draft} {directory}").run()?)
-}
-
-fn bench(sh: &Shell, name: &str, binary: Option<PathBuf>, args: &[String]) -> Result<()> {
-    if ["cluster", "bridge", "status_bytes", "pods"].contains(&name) {
-        tools::install(sh, &[Tool::Kubernetes, Tool::Etcd])?;
-        let binary = binary.map_or_else(|| build::release(sh), |it| Ok(std::path::absolute(it)?))?;
-        if name == "pods" {
-            prerequisites::check(tiers::KUBELET.prerequisites)?;
-            tools::install(sh, &[tiers::KUBELET.tools, &[Tool::Whereabouts]].concat())?;
-            build::image(sh, &binary)?;
-        }
-        sh.set_var("HOLDFAST_TEST_BINARY", binary);
-    }
-    Ok(cmd!(sh, "cargo bench --workspace --locked --bench {name} -- {args...}").run()?)
 }

@@ -1,5 +1,7 @@
 //! Host prerequisites of the test tiers. If one is missing, a tier fails before it builds anything.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -11,7 +13,7 @@ use xshell::{Shell, cmd};
 pub enum Prerequisite {
     /// Permission to mount file systems and to create namespaces.
     Root,
-    /// A program in `PATH`, and the Debian package that has it.
+    /// A program in `PATH` or its absolute path, and the Debian package that has it.
     Program(&'static str, &'static str),
     /// libfaketime, which shifts a process's wall clock.
     Faketime,
@@ -19,7 +21,9 @@ pub enum Prerequisite {
 
 use Prerequisite::{Faketime, Program, Root};
 
+pub const BIRD: Prerequisite = Program("/usr/sbin/bird", "bird2");
 pub const BUILDAH: Prerequisite = Program("buildah", "buildah");
+pub const FRR: Prerequisite = Program("/usr/lib/frr/bgpd", "frr");
 pub const IP: Prerequisite = Program("ip", "iproute2");
 pub const IPTABLES: Prerequisite = Program("iptables-nft", "iptables");
 pub const JQ: Prerequisite = Program("jq", "jq");
@@ -28,7 +32,7 @@ pub const NFT: Prerequisite = Program("nft", "nftables");
 pub const PKILL: Prerequisite = Program("pkill", "procps");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
 pub const RUNC: Prerequisite = Program("runc", "runc");
-const PACKAGED: [Prerequisite; 10] = [BUILDAH, IP, IPTABLES, JQ, MKFS, NFT, PKILL, READELF, RUNC, Faketime];
+const PACKAGED: [Prerequisite; 12] = [BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, READELF, RUNC, Faketime];
 
 impl Prerequisite {
     fn is_met(self) -> bool {
@@ -82,7 +86,27 @@ pub fn install_packages(sh: &Shell) -> Result<()> {
     let missing: Vec<&str> = PACKAGED.iter().filter(|it| !it.is_met()).filter_map(|it| it.package()).collect();
     if !missing.is_empty() {
         cmd!(sh, "apt-get update --quiet").run()?;
-        cmd!(sh, "apt-get install --yes --quiet --no-install-recommends {missing...}").run()?;
+        let install = cmd!(sh, "apt-get install --yes --quiet --no-install-recommends").args(&missing);
+        without_services(sh, || Ok(install.run()?))?;
+        // The tests start routers in their own namespaces. The machine must not become one at its next boot.
+        for (package, service) in [("bird2", "bird"), ("frr", "frr")] {
+            if missing.contains(&package) && which("systemctl").is_some() {
+                cmd!(sh, "systemctl disable {service}").run()?;
+            }
+        }
     }
     Ok(())
+}
+
+/// Keeps Debian's packages from starting their services, unless the machine has its own policy for that.
+fn without_services(sh: &Shell, install: impl FnOnce() -> Result<()>) -> Result<()> {
+    const POLICY: &str = "/usr/sbin/policy-rc.d";
+    if sh.path_exists(POLICY) {
+        return install();
+    }
+    sh.write_file(POLICY, "#!/bin/sh\nexit 101\n")?;
+    let installed = std::fs::set_permissions(POLICY, Permissions::from_mode(0o755)).map_err(anyhow::Error::from);
+    let installed = installed.and_then(|()| install());
+    sh.remove_path(POLICY)?;
+    installed
 }

@@ -7,7 +7,7 @@ use xshell::{Cmd, Shell, cmd};
 
 use crate::build;
 use crate::prerequisites::Prerequisite::{self, Faketime, Root};
-use crate::prerequisites::{self, BUILDAH, IP, IPTABLES, JQ, MKFS, NFT, PKILL, READELF, RUNC};
+use crate::prerequisites::{self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, READELF, RUNC};
 use crate::tools::{self, Tool};
 
 /// Test targets with the same prerequisites.
@@ -40,7 +40,7 @@ pub const APISERVER: Tier = Tier {
 pub const EGRESS: Tier = Tier {
     name: "egress",
     selection: "--test egress",
-    prerequisites: &[Root, Faketime, IP, IPTABLES, NFT],
+    prerequisites: &[Root, Faketime, BIRD, FRR, IP, IPTABLES, NFT],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |_| Ok(()),
 };

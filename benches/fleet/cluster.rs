@@ -1,0 +1,207 @@
+//! One running cluster, and the measurements on it.
+
+use std::fmt;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use holdfast_test_support::free_addresses;
+
+use crate::agents::Agents;
+use crate::api_server::ApiServer;
+use crate::machines::{Share, Summary};
+use crate::objects::{self, Shape};
+use crate::replicas::Replicas;
+use crate::tokens::Issuer;
+
+/// The pause between two looks at the agents. They note the times of events themselves, so it adds to no figure.
+const LOOK: Duration = Duration::from_millis(250);
+/// The pause between two progress lines.
+const PROGRESS: Duration = Duration::from_secs(10);
+
+/// How a cluster is run.
+pub struct Plan {
+    pub shape: Shape,
+    /// The number of processes with agents.
+    pub processes: u32,
+    /// More options of `holdfast serve`.
+    pub options: Vec<String>,
+    /// How long one step may take.
+    pub patience: Duration,
+    /// The cluster is at rest once no Egress has been written for this long.
+    pub quiet: Duration,
+}
+
+/// What the leader used at rest, and what went wrong meanwhile.
+pub struct Rest {
+    pub cores: f64,
+    /// The highest sample.
+    pub resident_mib: f64,
+    pub harm: Harm,
+}
+
+/// What the death of the leader caused.
+pub struct Failover {
+    /// Until the last agent had a session with the next leader.
+    pub back: Duration,
+    pub harm: Harm,
+}
+
+/// Counts what must not happen while all Nodes run.
+#[derive(Clone, Copy)]
+pub struct Harm {
+    losses: usize,
+    lapses: u64,
+    moves: u64,
+}
+
+impl Harm {
+    fn since(self, then: Harm) -> Harm {
+        Harm { losses: self.losses - then.losses, lapses: self.lapses - then.lapses, moves: self.moves - then.moves }
+    }
+}
+
+impl fmt::Display for Harm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} Nodes lost, {} leases expired, {} IPs moved", self.losses, self.lapses, self.moves)
+    }
+}
+
+/// Dropping it ends all its processes.
+pub struct Cluster {
+    agents: Agents,
+    replicas: Replicas,
+    api: ApiServer,
+    plan: Plan,
+    began: Instant,
+}
+
+impl Cluster {
+    /// Starts everything, and waits until each Pod has its route and the cluster is at rest.
+    pub fn start(plan: Plan) -> Result<Cluster> {
+        let (began, shape) = (Instant::now(), plan.shape);
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fleet/{}", shape.nodes));
+        if directory.exists() {
+            std::fs::remove_dir_all(&directory)?;
+        }
+        std::fs::create_dir_all(&directory)?;
+        println!("{} Nodes, of which {} are gateways; logs in {}", shape.nodes, shape.gateways, directory.display());
+
+        let mut endpoints = free_addresses(3 + plan.processes as usize);
+        let (tunnels, issuer) = (endpoints.split_off(3), Issuer::new()?);
+        let api = ApiServer::start(shape, issuer.key_set())?;
+        let replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig(&directory)?, &plan.options)?;
+        let certificates = replicas.certificates.clone();
+        let first = Share { number: 0, nodes: shape.nodes, endpoints, tunnels, certificates, key: issuer.pkcs8 };
+        let agents = Agents::start(&directory, first)?;
+        let mut cluster = Cluster { agents, replicas, api, plan, began };
+        cluster.say(&format!("replicas: {}; agents: {}", cluster.replicas.pids(), cluster.agents.pids()));
+
+        cluster.until("all agents know their Pods", SystemTime::UNIX_EPOCH, |all| all.listed == all.running)?;
+        // Earlier Egresses would stay on the gateways whose agents came first.
+        (0..shape.nodes).for_each(|number| cluster.api.put(objects::EGRESSES, objects::egress(number)));
+        cluster.settle()?;
+        Ok(cluster)
+    }
+
+    /// Watches the cluster while only the kubelets report.
+    pub fn rest(&mut self, length: Duration) -> Result<Rest> {
+        let leader = self.replicas.leader()?;
+        self.say(&format!("at rest for {length:?}; the leader has PID {}", self.replicas.pid(leader)));
+        let (before, cpu, began) = (self.harm()?, self.replicas.cpu_times()?, Instant::now());
+        let mut resident_mib = 0.0_f64;
+        loop {
+            sleep(PROGRESS.min(length.saturating_sub(began.elapsed())));
+            let (harm, used, elapsed) = (self.harm()?.since(before), self.replicas.cpu_times()?, began.elapsed());
+            let cores = [0, 1, 2].map(|at| used[at].saturating_sub(cpu[at]).div_duration_f64(elapsed));
+            resident_mib = resident_mib.max(self.replicas.resident_mib(leader)?);
+            self.say(&format!("cores {cores:.3?}; the leader {resident_mib:.0} MiB; {harm}"));
+            if elapsed >= length {
+                ensure!(self.replicas.leader()? == leader, "the leader has changed at rest");
+                return Ok(Rest { cores: cores[leader], resident_mib, harm });
+            }
+        }
+    }
+
+    /// Cuts the power of the gateway with the most Egress IPs, this many times. Returns the median time until the last
+    /// Pod's route led to a Node that had taken over its IP.
+    pub fn lose_nodes(&mut self, times: u32) -> Result<Option<Duration>> {
+        let mut took = Vec::new();
+        for round in 0..times {
+            let ((hosted, node), before) = (self.summary()?.busiest, self.harm()?);
+            // The rounds meet different phases of the Node's heartbeats.
+            sleep(Duration::from_millis(500) * round / times);
+            let cut = SystemTime::now();
+            self.agents.set_power(node, false)?;
+            let all = self.until("all Pods avoid the lost Node", cut, |all| all.routed == all.running)?;
+            let rerouted = all.last_rerouted.context("no route has changed")?.duration_since(cut)?;
+            let harm = self.harm()?.since(before);
+            self.say(&format!(
+                "{} with {hosted} IPs was avoided after {rerouted:.3?}: {harm}",
+                objects::node_name(node)
+            ));
+            // Otherwise the zeros of the other measurements would mean nothing.
+            ensure!(harm.losses > 0 && harm.moves >= u64::from(hosted), "a real loss was not counted: {harm}");
+            took.push(rerouted);
+            self.agents.set_power(node, true)?;
+            self.settle()?;
+        }
+        took.sort_unstable();
+        Ok(took.get(took.len() / 2).copied())
+    }
+
+    /// Kills the leader, and watches until the next one has listed the cluster and come to rest.
+    pub fn kill_leader(&mut self) -> Result<Failover> {
+        let (leader, before) = (self.replicas.leader()?, self.harm()?);
+        let killed = SystemTime::now();
+        self.replicas.kill(leader)?;
+        self.say("killed the leader");
+        self.until("all agents are back", killed, |all| all.joined == all.running)?;
+        self.until("the next leader has sent all routes", killed, |all| all.listed == all.running)?;
+        self.settle()?;
+        // An agent that has lost its session again meanwhile was not back before.
+        let back = self.summary()?.last_joined.context("no agent has a session")?.duration_since(killed)?;
+        Ok(Failover { back, harm: self.harm()?.since(before) })
+    }
+
+    fn settle(&mut self) -> Result<()> {
+        let (nodes, quiet, since) = (self.plan.shape.nodes, self.plan.quiet, SystemTime::UNIX_EPOCH);
+        self.until("all Pods have their routes", since, |all| all.routed == nodes && all.hosted == nodes)?;
+        let (store, routed) = (self.api.store.clone(), Instant::now());
+        self.until("at rest", since, |_| store.written(objects::EGRESSES).max(routed).elapsed() >= quiet).map(drop)
+    }
+
+    fn harm(&mut self) -> Result<Harm> {
+        let Summary { lapses, taken, .. } = self.summary()?;
+        Ok(Harm { losses: self.replicas.losses()?, lapses, moves: taken })
+    }
+
+    fn summary(&mut self) -> Result<Summary> {
+        self.replicas.check()?;
+        self.agents.summary(SystemTime::UNIX_EPOCH)
+    }
+
+    /// Waits for a state of the agents. `since` is the time from which their sessions and listings count.
+    fn until(&mut self, what: &str, since: SystemTime, is_met: impl Fn(&Summary) -> bool) -> Result<Summary> {
+        let (began, mut said) = (Instant::now(), Instant::now());
+        loop {
+            self.replicas.check()?;
+            let all = self.agents.summary(since)?;
+            if is_met(&all) {
+                self.say(&format!("{what}, after {:.1?}", began.elapsed()));
+                return Ok(all);
+            }
+            ensure!(began.elapsed() < self.plan.patience, "not within {:?}: {what}: {all}", self.plan.patience);
+            if said.elapsed() >= PROGRESS {
+                self.say(&format!("waiting until {what}: {all}"));
+                said = Instant::now();
+            }
+            sleep(LOOK);
+        }
+    }
+
+    fn say(&self, text: &str) {
+        println!("{:>7.1} s  {text}", self.began.elapsed().as_secs_f64());
+    }
+}

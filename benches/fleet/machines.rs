@@ -1,0 +1,264 @@
+//! One process of simulated agents: their machines' power, addresses and tunnel.
+//!
+//! It reads [`Request`]s from standard input, and writes [`Summary`]s to standard output, as lines of JSON.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
+use std::{fmt, io};
+
+use anyhow::{Context, Result, bail};
+use holdfast_api::Access;
+use holdfast_api::connection::{Connect, Connection};
+use holdfast_api::v1::peer_message::Kind;
+use holdfast_api::v1::{AgentId, PeerMessage};
+use holdfast_node::Replicas;
+use holdfast_node::simulated::{self, Machine, Observed};
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpSocket;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, LocalSet};
+
+use crate::objects::{PODS_PER_NODE, node_name, node_number};
+use crate::tokens::Issuer;
+
+/// The variable that makes this program such a process. It has a [`Share`] in JSON.
+pub const SHARE: &str = "HOLDFAST_BENCH_SHARE";
+/// The time between the starts of two agents. Each has to decode the whole topology.
+const ROLLOUT: Duration = Duration::from_millis(8);
+
+/// What one process runs: the Nodes whose number leaves its own as the remainder.
+#[derive(Deserialize, Serialize)]
+pub struct Share {
+    pub number: usize,
+    pub nodes: u32,
+    pub endpoints: Vec<String>,
+    /// The UDP address of each process.
+    pub tunnels: Vec<String>,
+    /// A directory with the replicas' CA bundle.
+    pub certificates: PathBuf,
+    /// The key of the [`Issuer`].
+    pub key: Vec<u8>,
+}
+
+#[derive(Deserialize, Serialize)]
+pub enum Request {
+    Summary { since: SystemTime },
+    Power { node: u32, is_on: bool },
+}
+
+/// The sums of what is [`Observed`] of the agents. Those without power add only to the three counters of events.
+#[derive(Default, Deserialize, Serialize)]
+pub struct Summary {
+    pub running: u32,
+    /// The agents that have begun a session, and that have received all their routes, since the time of the request.
+    pub joined: u32,
+    pub listed: u32,
+    /// The agents whose Pods all have a route to a Node that has power and hosts their IP.
+    pub routed: u32,
+    pub hosted: u32,
+    /// The most IPs on one Node, and that Node.
+    pub busiest: (u32, u32),
+    pub sessions: u64,
+    pub lapses: u64,
+    pub taken: u64,
+    pub last_joined: Option<SystemTime>,
+    pub last_rerouted: Option<SystemTime>,
+    /// Why one of the agents has no session.
+    pub refusal: Option<String>,
+}
+
+impl Summary {
+    fn of(node: u32, seen: &Observed, since: SystemTime, off: &BTreeSet<String>) -> Summary {
+        let hosted = u32::try_from(seen.hosted).unwrap_or(u32::MAX);
+        Summary {
+            running: 1,
+            joined: (seen.joined >= Some(since)).into(),
+            listed: (seen.listed >= Some(since)).into(),
+            routed: (seen.routed == PODS_PER_NODE as usize && seen.egress_nodes.is_disjoint(off)).into(),
+            hosted,
+            busiest: (hosted, node),
+            sessions: seen.sessions,
+            lapses: seen.lapses(),
+            taken: seen.taken,
+            last_joined: seen.joined,
+            last_rerouted: seen.rerouted,
+            refusal: seen.refusal(),
+        }
+    }
+
+    pub fn merge(&mut self, other: Summary) {
+        self.running += other.running;
+        self.joined += other.joined;
+        self.listed += other.listed;
+        self.routed += other.routed;
+        self.hosted += other.hosted;
+        self.busiest = self.busiest.max(other.busiest);
+        self.sessions += other.sessions;
+        self.lapses += other.lapses;
+        self.taken += other.taken;
+        self.last_joined = self.last_joined.max(other.last_joined);
+        self.last_rerouted = self.last_rerouted.max(other.last_rerouted);
+        self.refusal = self.refusal.take().or(other.refusal);
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Summary { running, joined, listed, routed, hosted, sessions, .. } = self;
+        write!(f, "of {running} agents, {joined} joined, {listed} listed, {routed} routed; ")?;
+        write!(f, "{hosted} IPs hosted; {sessions} sessions so far")?;
+        self.refusal.iter().try_for_each(|why| write!(f, "; one says: {why}"))
+    }
+}
+
+/// Stands in for the VXLAN tunnel between the agents.
+struct Tunnel {
+    socket: UdpSocket,
+    processes: Vec<SocketAddr>,
+    /// The names of the Nodes without power, in all processes.
+    off: Mutex<BTreeSet<String>>,
+}
+
+impl Tunnel {
+    fn off(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.off.lock().expect("nobody has panicked")
+    }
+
+    /// The witnesses' messages travel to their agent. A probe is answered on the spot if the other Node has power,
+    /// because the probes of 5,000 Nodes would take more than this machine has.
+    fn send(&self, own_inbox: &mpsc::UnboundedSender<PeerMessage>, to: &str, message: &PeerMessage) {
+        if self.off().contains(to) {
+            return;
+        }
+        if message.kind() == Kind::Probe {
+            drop(own_inbox.send(PeerMessage { kind: Kind::Echo.into(), node: to.to_owned(), ..message.clone() }));
+        } else if let Some(node) = node_number(to) {
+            let datagram = [node.to_be_bytes().to_vec(), message.encode_to_vec()].concat();
+            drop(self.socket.send_to(&datagram, self.processes[node as usize % self.processes.len()]));
+        }
+    }
+}
+
+struct Handle {
+    inbox: mpsc::UnboundedSender<PeerMessage>,
+    power: watch::Sender<bool>,
+    observed: Rc<RefCell<Observed>>,
+}
+
+/// Runs until standard input ends, or an agent fails.
+pub fn run(share: &Share) -> Result<()> {
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false).with_writer(io::stderr).init();
+    holdfast_listener::raise_open_files();
+    // An agent's run directory is on a tmpfs. On a disk, one agent's fsync would stall all of them.
+    let directory = tempfile::Builder::new().prefix("holdfast-fleet").tempdir_in("/dev/shm")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = LocalSet::new().block_on(&runtime, serve(share, directory.path()));
+    // A thread may still wait for input.
+    runtime.shutdown_background();
+    result
+}
+
+async fn serve(share: &Share, directory: &Path) -> Result<()> {
+    let processes = share.tunnels.iter().map(|address| address.parse()).collect::<Result<Vec<SocketAddr>, _>>()?;
+    let socket = UdpSocket::bind(processes[share.number])?;
+    socket.set_nonblocking(true)?;
+    let incoming = tokio::net::UdpSocket::from_std(socket.try_clone()?)?;
+    let tunnel = Arc::new(Tunnel { socket, processes, off: Mutex::default() });
+    let issuer = Issuer::of(share.key.clone())?;
+    let (mut handles, mut agents) = (BTreeMap::new(), JoinSet::new());
+    for node in (0..share.nodes).skip(share.number).step_by(share.tunnels.len()) {
+        let run_dir = directory.join(node_name(node));
+        std::fs::create_dir(&run_dir)?;
+        std::fs::write(run_dir.join("token"), issuer.token(node)?)?;
+        // With shared credentials, the agents would resume each other's TLS sessions.
+        let credentials = Some(holdfast_test_support::credentials(&share.certificates, false));
+        let access = Access { credentials, connect: connect_from(node), ..Access::default() };
+        let (inbox, received) = mpsc::unbounded_channel();
+        let (handle, tunnel) =
+            (Handle { inbox, power: watch::Sender::new(true), observed: Rc::default() }, tunnel.clone());
+        let own_inbox = handle.inbox.clone();
+        let machine = Machine {
+            agent: AgentId { node: node_name(node), machine: format!("{node:032x}"), boot: format!("b{node:031x}") },
+            replicas: Replicas { endpoints: share.endpoints.clone(), access, token_file: Some(run_dir.join("token")) },
+            run_dir,
+            send: Box::new(move |to: &str, message: &PeerMessage| tunnel.send(&own_inbox, to, message)),
+            received,
+            observed: handle.observed.clone(),
+        };
+        agents.spawn_local(run_while_powered(node, machine, handle.power.subscribe()));
+        handles.insert(node, handle);
+    }
+
+    let (mut requests, mut datagram) = (BufReader::new(tokio::io::stdin()).lines(), [0; 1_500]);
+    loop {
+        tokio::select! {
+            Some(ended) = agents.join_next() => bail!("an agent has ended: {ended:?}"),
+            length = incoming.recv(&mut datagram) => {
+                let (node, message) = datagram[..length?].split_first_chunk().context("a datagram names a Node")?;
+                let handle: &Handle = handles.get(&u32::from_be_bytes(*node)).context("it is for another process")?;
+                handle.inbox.send(PeerMessage::decode(message)?)?;
+            }
+            line = requests.next_line() => {
+                let Some(line) = line? else { return Ok(()) };
+                answer(&serde_json::from_str::<Request>(&line)?, &handles, &mut tunnel.off())?;
+            }
+        }
+    }
+}
+
+fn answer(request: &Request, handles: &BTreeMap<u32, Handle>, off: &mut BTreeSet<String>) -> Result<()> {
+    match *request {
+        Request::Power { node, is_on } => {
+            _ = if is_on { off.remove(&node_name(node)) } else { off.insert(node_name(node)) };
+            if let Some(handle) = handles.get(&node) {
+                handle.power.send_replace(is_on);
+            }
+        }
+        Request::Summary { since } => {
+            let mut all = Summary::default();
+            for (node, handle) in handles {
+                let one = Summary::of(*node, &handle.observed.borrow(), since, off);
+                let counters =
+                    Summary { sessions: one.sessions, lapses: one.lapses, taken: one.taken, ..Summary::default() };
+                all.merge(if *handle.power.borrow() { one } else { counters });
+            }
+            println!("{}", serde_json::to_string(&all)?);
+        }
+    }
+    Ok(())
+}
+
+/// Without power the agent is not polled. It falls silent, and its connections stay open.
+async fn run_while_powered(node: u32, machine: Machine, mut power: watch::Receiver<bool>) -> Result<()> {
+    tokio::time::sleep(ROLLOUT * node).await;
+    let mut agent = simulated::run(machine);
+    loop {
+        let is_on = *power.borrow_and_update();
+        tokio::select! {
+            biased;
+            changed = power.changed() => changed?,
+            ended = &mut agent, if is_on => return ended.with_context(|| node_name(node)),
+        }
+    }
+}
+
+/// Each Node has a loopback address of its own, and so its own ports and its own share of the connection limits.
+fn connect_from(node: u32) -> Connect {
+    let source = SocketAddr::from((Ipv4Addr::from_bits(Ipv4Addr::new(127, 251, 0, 1).to_bits() + node), 0));
+    Connect::new(move |address| {
+        Box::pin(async move {
+            let (socket, address) = (TcpSocket::new_v4()?, address.parse::<SocketAddr>().map_err(io::Error::other)?);
+            socket.bind(source)?;
+            let stream = socket.connect(address).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(stream) as Box<dyn Connection>)
+        })
+    })
+}

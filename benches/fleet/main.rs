@@ -1,0 +1,156 @@
+//! The controller with the agents of a large cluster: its cost at rest, the loss of a Node, and the loss of the leader.
+//!
+//! `cargo xtask bench fleet --nodes 5000 --seconds 60 --alone`
+//!
+//! Three replicas run with TLS and the Egress gateway against an in-memory Kubernetes API. Each Node has 30 Pods and a
+//! simulated agent, and each Egress selects 30 Pods on different Nodes. The references are clusters of the same shape
+//! with a tenth of the Nodes, and with four. The logs of the last run are in `target/tmp/fleet`.
+
+mod agents;
+mod api_server;
+mod cluster;
+mod machines;
+mod objects;
+mod replicas;
+mod tokens;
+
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::{Parser, value_parser};
+
+use crate::cluster::{Cluster, Plan};
+use crate::objects::{PODS_PER_NODE, Shape};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The Nodes of the cluster in which the loss of a Node is compared.
+const SMALLEST: u32 = 4;
+/// The most Egress IPs that a Node hosts.
+const CAPACITY: u32 = 255;
+/// One period of the controller's slowest recurring work.
+const REFERENCE_WATCH: Duration = Duration::from_mins(1);
+
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench fleet")]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
+struct Options {
+    /// The number of Nodes, and of Egresses
+    #[arg(long, default_value = "5000", default_value_if("quick", "true", "100"))]
+    #[arg(value_parser = value_parser!(u32).range(4..=16_000))]
+    nodes: u32,
+    /// The Nodes that the pool selects [default: one in 50, and at least 2]
+    #[arg(long, value_parser = value_parser!(u32).range(2..))]
+    gateways: Option<u32>,
+    /// How long the cluster is watched at rest
+    #[arg(long, default_value = "600", default_value_if("quick", "true", "3"))]
+    #[arg(value_parser = value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// How often a gateway Node is lost
+    #[arg(long, default_value = "5", default_value_if("quick", "true", "1"))]
+    losses: u32,
+    /// The most agents in one process. Each has up to six sockets
+    #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(100..))]
+    agents_per_process: u32,
+    /// How many seconds any one step may take
+    #[arg(long, default_value = "300", default_value_if("quick", "true", "60"))]
+    patience: u64,
+    /// An option of `holdfast serve`, such as --option=--egress-lease=1s; repeatable
+    #[arg(long = "option", value_name = "OPTION", allow_hyphen_values = true)]
+    serve: Vec<String>,
+    /// Leave out the two smaller clusters
+    #[arg(long)]
+    alone: bool,
+    /// A small cluster, for less than a minute
+    #[arg(long)]
+    quick: bool,
+    /// Append the results to this file, as rows of a Markdown table
+    #[arg(long, value_name = "FILE")]
+    rows: Option<PathBuf>,
+    /// Passed by `cargo bench`; ignored
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+impl Options {
+    fn plan(&self, nodes: u32, gateways: Option<u32>) -> Result<Plan> {
+        let gateways = gateways.unwrap_or((nodes / 50).max(2));
+        let fewest = nodes.div_ceil(CAPACITY) + 1;
+        ensure!((fewest..=nodes).contains(&gateways), "--gateways: {gateways} is not from {fewest} to {nodes}");
+        Ok(Plan {
+            shape: Shape { nodes, gateways },
+            // With two, the witnesses' messages cross processes in a small cluster too.
+            processes: nodes.div_ceil(self.agents_per_process).max(2),
+            options: self.serve.clone(),
+            patience: Duration::from_secs(self.patience),
+            // `status.selectedPods` lags by up to 5 s.
+            quiet: Duration::from_secs(if self.quick { 2 } else { 6 }),
+        })
+    }
+
+    fn row(&self, case: &str, result: &str) -> Result<()> {
+        let row = format!("| {case} | {result} |");
+        println!("{row}");
+        let Some(path) = &self.rows else { return Ok(()) };
+        let file = File::options().create(true).append(true).open(path);
+        file.and_then(|mut file| writeln!(file, "{row}")).with_context(|| format!("--rows: {}", path.display()))
+    }
+}
+
+fn main() -> Result<()> {
+    if let Ok(share) = std::env::var(machines::SHARE) {
+        return machines::run(&serde_json::from_str::<machines::Share>(&share)?);
+    }
+    let options = Options::parse();
+    let (nodes, watch) = (options.nodes, Duration::from_secs(options.seconds));
+    let (plan, tenth) = (options.plan(nodes, options.gateways)?, (nodes / 10).max(SMALLEST));
+    let (mut smallest_loss, mut tenth_rest) = (None, None);
+    if !options.alone {
+        smallest_loss = Cluster::start(options.plan(SMALLEST, None)?)?.lose_nodes(options.losses)?;
+        let gateways = options.gateways.map(|all| all.div_ceil(10).clamp(tenth.div_ceil(CAPACITY) + 1, tenth));
+        tenth_rest = Some(Cluster::start(options.plan(tenth, gateways)?)?.rest(watch.min(REFERENCE_WATCH))?);
+    }
+
+    let (mut cluster, size) = (Cluster::start(plan)?, grouped(nodes));
+    let rest = cluster.rest(watch)?;
+    let pods = grouped(nodes * PODS_PER_NODE);
+    options.row(
+        &format!("{size} agents, {pods} Pods and {size} Egresses at rest: the leader's CPU and memory"),
+        &format!("{:.3} of a core, {:.0} MiB", rest.cores, rest.resident_mib),
+    )?;
+    options.row(&format!("False Node losses in {} s at that size", options.seconds), &rest.harm.to_string())?;
+    if let Some(small) = tenth_rest {
+        let (cpu, memory) = (rest.cores / small.cores, rest.resident_mib / small.resident_mib);
+        options.row(
+            &format!("The leader's CPU and memory with {size} agents ÷ with {}", grouped(tenth)),
+            &format!("{cpu:.1} and {memory:.1} (from {:.3} of a core, {:.0} MiB)", small.cores, small.resident_mib),
+        )?;
+    }
+    if let Some(loss) = cluster.lose_nodes(options.losses)? {
+        let compared = smallest_loss.map(|small| {
+            format!(
+                ", {:.2} × that with {SMALLEST} agents ({:.2} s)",
+                loss.div_duration_f64(small),
+                small.as_secs_f64()
+            )
+        });
+        options.row(
+            &format!("One of {size} Nodes is lost: until the last agent has the new route"),
+            &format!("{:.2} s{}", loss.as_secs_f64(), compared.unwrap_or_default()),
+        )?;
+    }
+    let failover = cluster.kill_leader()?;
+    options.row(
+        &format!("The leader of {size} agents is killed"),
+        &format!("all are back in {:.1} s; {}", failover.back.as_secs_f64(), failover.harm),
+    )
+}
+
+/// A number below a million, with a thousands separator.
+fn grouped(number: u32) -> String {
+    if number < 1_000 { number.to_string() } else { format!("{},{:03}", number / 1_000, number % 1_000) }
+}

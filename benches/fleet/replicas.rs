@@ -1,0 +1,140 @@
+//! Three `holdfast serve` processes with TLS and the Egress gateway, and what they use.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use holdfast_test_support::{SLOW_ELECTIONS, binary, command, command_of, run};
+
+use crate::tokens::USER;
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+/// What a leader logs when it declares a Node lost.
+const LOSS: &str = "agent lease expired";
+
+/// The processes are killed when this is dropped.
+pub struct Replicas {
+    /// The directory with the CA bundle and an admin's certificate.
+    pub certificates: PathBuf,
+    processes: Vec<Child>,
+    killed: Option<usize>,
+    endpoints: String,
+    directory: PathBuf,
+}
+
+impl Replicas {
+    /// Call this on the main thread: the kernel kills them when the calling thread ends.
+    pub fn start(directory: &Path, endpoints: &[String], kubeconfig: &Path, options: &[String]) -> Result<Replicas> {
+        let (host, _) = endpoints[0].split_once(':').context("an endpoint is host:port")?;
+        let (certificates, roles) = (directory.join("certificates"), directory.join("roles.yaml"));
+        let made = run(command().args(["certs", "--replica", &format!("replicas={host}"), "--dir"]).arg(&certificates));
+        ensure!(made.code == 0, "holdfast certs: {}", made.err);
+        fs::write(&roles, format!("node: {{users: [\"{USER}\"]}}\nadmin: {{groups: [\"holdfast:admins\"]}}\n"))?;
+        let members: Vec<_> = NAMES.iter().zip(endpoints).map(|(name, at)| format!("{name}={at}")).collect();
+        let mut replicas = Replicas {
+            certificates: certificates.join("admin"),
+            processes: Vec::new(),
+            killed: None,
+            endpoints: endpoints.join(","),
+            directory: directory.to_owned(),
+        };
+        for (name, endpoint) in NAMES.into_iter().zip(endpoints) {
+            let mut serve = command_of(Path::new("setpriv"));
+            serve.args(["--pdeathsig", "KILL"]).arg(binary()).args(["serve", "--name", name, "--listen", endpoint]);
+            serve.args(["--cluster-token", "fleet", "--initial-members", &members.join(",")]);
+            serve.args(["--kubernetes=standalone", "--egress-gateway=on"]).env("KUBECONFIG", kubeconfig);
+            serve.arg("--data-dir").arg(directory.join(name)).arg("--roles-file").arg(&roles);
+            for (flag, file) in [("--cert-file", "tls.crt"), ("--key-file", "tls.key"), ("--trusted-ca-file", "ca.crt")]
+            {
+                serve.arg(flag).arg(certificates.join("replicas").join(file));
+            }
+            // A debug build runs in CI, and keeps the tests' election timeouts.
+            if !cfg!(debug_assertions) {
+                for (variable, _) in SLOW_ELECTIONS {
+                    serve.env_remove(variable);
+                }
+            }
+            let log = File::create(log_file(directory, name))?;
+            serve.args(options).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+            replicas.processes.push(serve.spawn().context("cannot run setpriv: install util-linux")?);
+        }
+        Ok(replicas)
+    }
+
+    pub fn pid(&self, at: usize) -> u32 {
+        self.processes[at].id()
+    }
+
+    pub fn pids(&self) -> String {
+        [0, 1, 2].map(|at| format!("{} has PID {}", NAMES[at], self.pid(at))).join(", ")
+    }
+
+    /// Fails if one has exited by itself.
+    pub fn check(&mut self) -> Result<()> {
+        for (at, process) in self.processes.iter_mut().enumerate() {
+            if let Some(status) = process.try_wait()?.filter(|_| self.killed != Some(at)) {
+                let log = fs::read_to_string(log_file(&self.directory, NAMES[at]))?;
+                bail!("replica {} has ended with {status}: {}", NAMES[at], log.lines().next_back().unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
+    /// How often a leader has declared a Node lost. The agent of such a Node is not told.
+    pub fn losses(&self) -> Result<usize> {
+        let count = |name| fs::read_to_string(log_file(&self.directory, name)).map(|log| log.matches(LOSS).count());
+        Ok(NAMES.into_iter().map(count).sum::<io::Result<usize>>()?)
+    }
+
+    pub fn leader(&self) -> Result<usize> {
+        let shown = run(self.client().args(["leader", "show"]));
+        NAMES.iter().position(|name| *name == shown.out.trim()).with_context(|| format!("no leader: {}", shown.err))
+    }
+
+    fn client(&self) -> Command {
+        let mut client = command();
+        client.env("HOLDFAST_ENDPOINTS", &self.endpoints);
+        client.env("HOLDFAST_CERTIFICATE_AUTHORITY", self.certificates.join("ca.crt"));
+        client.env("HOLDFAST_CLIENT_CERTIFICATE", self.certificates.join("tls.crt"));
+        client.env("HOLDFAST_CLIENT_KEY", self.certificates.join("tls.key"));
+        client
+    }
+
+    /// Sends SIGKILL.
+    pub fn kill(&mut self, at: usize) -> Result<()> {
+        self.killed = Some(at);
+        Ok(self.processes[at].kill()?)
+    }
+
+    /// The sum of `utime` and `stime` of each, as proc(5) calls them.
+    pub fn cpu_times(&self) -> Result<Vec<Duration>> {
+        let read = |process: &Child| -> Result<Duration> {
+            let stat = fs::read_to_string(format!("/proc/{}/stat", process.id()))?;
+            let fields = stat.rsplit_once(") ").context("a process has a name")?.1.split(' ');
+            let ticks = fields.skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
+            Ok(Duration::from_millis(ticks * 1_000 / rustix::param::clock_ticks_per_second()))
+        };
+        self.processes.iter().map(read).collect()
+    }
+
+    pub fn resident_mib(&self, at: usize) -> Result<f64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid(at)))?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+        Ok(kib.context("the replica has ended")?.trim().parse::<f64>()? / 1_024.0)
+    }
+}
+
+fn log_file(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("{name}.log"))
+}
+
+impl Drop for Replicas {
+    fn drop(&mut self) {
+        for process in &mut self.processes {
+            drop((process.kill(), process.wait()));
+        }
+    }
+}

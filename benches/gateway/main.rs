@@ -1,0 +1,60 @@
+//! Measures the Egress gateway with real agents, in the lab of the Egress tier: its failover, and its data path.
+//!
+//! `cargo xtask bench gateway`
+//!
+//! It needs what that tier needs, and the whole lab shares the machine.
+
+mod failover;
+mod throughput;
+
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lan::{self, Fixture};
+
+#[derive(Parser)]
+struct Options {
+    /// Append the results to this file, as rows of a Markdown table
+    #[arg(long, value_name = "FILE")]
+    rows: Option<PathBuf>,
+    /// Take few samples and create few Egresses, only to see that it works
+    #[arg(long)]
+    quick: bool,
+    /// Measure only this part
+    #[arg(long, value_parser = ["failover", "throughput"])]
+    only: Option<String>,
+    /// Cargo passes this
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+/// Takes the lab and `--quick`, and returns each case with its result.
+type Part = fn(&mut Lab, bool) -> Vec<(String, String)>;
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    lan::run(async |directory| {
+        // The lab blocks on a runtime of its own.
+        tokio::task::spawn_blocking(move || measure(&options, directory)).await.expect("every part succeeds");
+    })
+}
+
+fn measure(options: &Options, directory: PathBuf) {
+    let mut lab = Lab::start(directory);
+    // The last part leaves its Egresses behind.
+    let parts: [(&str, Part); 2] = [("failover", failover::run), ("throughput", throughput::run)];
+    for (_, part) in parts.into_iter().filter(|(name, _)| options.only.as_deref().is_none_or(|only| only == *name)) {
+        lab.heal();
+        for (case, result) in part(&mut lab, options.quick) {
+            println!("| {case} | {result} |");
+            if let Some(path) = &options.rows {
+                let mut file = File::options().append(true).create(true).open(path).expect("--rows can be written");
+                writeln!(file, "| {case} | {result} |").expect("--rows can be written");
+            }
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! `cargo xtask bench`: one benchmark, or the three whose rows make the table of docs/performance.md.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use xshell::{Shell, cmd};
+
+use crate::tools::{self, Tool};
+use crate::{build, prerequisites, tiers};
+
+/// The benchmarks of the table, in its order. Each takes `--rows FILE` and `--quick`.
+const TABLE: [&str; 3] = ["fleet", "gateway", "cluster"];
+/// The benchmarks that need etcd or an API server.
+const WITH_SERVERS: [&str; 5] = ["gateway", "cluster", "bridge", "status_bytes", "pods"];
+
+#[derive(Args)]
+pub struct Bench {
+    /// Its name in benches/Cargo.toml [default: fleet, gateway and cluster, which take about 35 minutes]
+    name: Option<String>,
+    /// Measure this holdfast binary instead
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Run fleet, gateway or cluster for less than a minute each, to see that they work
+    #[arg(long)]
+    quick: bool,
+    /// The benchmark's own arguments
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
+}
+
+impl Bench {
+    pub fn run(&self, sh: &Shell) -> Result<()> {
+        let Some(name) = self.name.as_deref() else { return self.print_table(sh) };
+        self.prepare(sh, &[name])?;
+        self.measure(sh, name, &self.args)
+    }
+
+    /// A benchmark that fails does not cost the rows of the others.
+    fn print_table(&self, sh: &Shell) -> Result<()> {
+        ensure!(self.args.is_empty(), "`{}`: name the benchmark before its arguments", self.args.join(" "));
+        self.prepare(sh, &TABLE)?;
+        let rows = build::target().join("tmp/performance.md");
+        sh.write_file(&rows, "| case | result |\n|---|---|\n")?;
+        let args = ["--rows".to_owned(), rows.display().to_string()];
+        let failed: Vec<&str> = TABLE.into_iter().filter(|name| self.measure(sh, name, &args).is_err()).collect();
+        println!("\n{}", sh.read_file(&rows)?);
+        ensure!(failed.is_empty(), "the table is incomplete, because these have failed: {}", failed.join(", "));
+        Ok(())
+    }
+
+    /// Checks, installs and builds everything first, so that no compiler runs between two measurements.
+    fn prepare(&self, sh: &Shell, names: &[&str]) -> Result<()> {
+        let has = |name: &str| names.contains(&name);
+        if has("gateway") {
+            prerequisites::check(tiers::EGRESS.prerequisites)?;
+        }
+        if has("pods") {
+            prerequisites::check(tiers::KUBELET.prerequisites)?;
+            tools::install(sh, &[tiers::KUBELET.tools, &[Tool::Whereabouts]].concat())?;
+        }
+        if WITH_SERVERS.into_iter().any(has) {
+            tools::install(sh, &[Tool::Kubernetes, Tool::Etcd])?;
+        } else if !has("fleet") {
+            return Ok(());
+        }
+        let binary = if let Some(other) = &self.binary {
+            build::release(sh, &[], names)?;
+            std::path::absolute(other)?
+        } else {
+            build::release(sh, &["holdfast"], names)?;
+            build::directory("release").join("holdfast")
+        };
+        if has("pods") {
+            build::image(sh, &binary)?;
+        }
+        sh.set_var("HOLDFAST_TEST_BINARY", binary);
+        Ok(())
+    }
+
+    fn measure(&self, sh: &Shell, name: &str, args: &[String]) -> Result<()> {
+        let quick = self.quick.then_some("--quick");
+        Ok(cmd!(sh, "cargo bench --workspace --locked --bench {name} -- {quick...} {args...}").run()?)
+    }
+}
+
+/// Runs every step of `fleet` with 20 agents on the debug build. Its figures are not judged.
+pub fn try_fleet(sh: &Shell) -> Result<()> {
+    Ok(cmd!(sh, "cargo test --workspace --locked --bench fleet -- --quick --alone --nodes 20").run()?)
+}
