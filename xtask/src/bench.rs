@@ -40,7 +40,7 @@ impl Bench {
     fn print_table(&self, sh: &Shell) -> Result<()> {
         ensure!(self.args.is_empty(), "`{}`: name the benchmark before its arguments", self.args.join(" "));
         self.prepare(sh, &TABLE)?;
-        let rows = build::target().join("tmp/performance.md");
+        let rows = build::target().join("tmp/performance-table.txt");
         sh.write_file(&rows, "| case | result |\n|---|---|\n")?;
         let args = ["--rows".to_owned(), rows.display().to_string()];
         let failed: Vec<&str> = TABLE.into_iter().filter(|name| self.measure(sh, name, &args).is_err()).collect();
