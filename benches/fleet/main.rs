@@ -43,29 +43,29 @@ struct Options {
     #[arg(long, default_value = "5000", default_value_if("quick", "true", "100"))]
     #[arg(value_parser = value_parser!(u32).range(4..=16_000))]
     nodes: u32,
-    /// The Nodes that the pool selects [default: one in 50, and at least 2]
+    /// The number of gateway Nodes, which the ExternalIPPool selects [default: one in 50, and at least 2]
     #[arg(long, value_parser = value_parser!(u32).range(2..))]
     gateways: Option<u32>,
-    /// How long the cluster is watched at rest
+    /// How many seconds to measure the steady state
     #[arg(long, default_value = "600", default_value_if("quick", "true", "3"))]
     #[arg(value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
-    /// How often a gateway Node is lost
+    /// How many gateway Node failures to measure
     #[arg(long, default_value = "5", default_value_if("quick", "true", "1"))]
     losses: u32,
     /// The most agents in one process. Each has up to six sockets
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(100..))]
     agents_per_process: u32,
-    /// How many seconds any one step may take
+    /// The timeout of each step, in seconds
     #[arg(long, default_value = "300", default_value_if("quick", "true", "60"))]
     patience: u64,
     /// An option of `holdfast serve`, such as --option=--egress-lease=1s; repeatable
     #[arg(long = "option", value_name = "OPTION", allow_hyphen_values = true)]
     serve: Vec<String>,
-    /// Leave out the two smaller clusters
+    /// Skip the two smaller reference clusters
     #[arg(long)]
     alone: bool,
-    /// A small cluster, for less than a minute
+    /// Run a small cluster for less than a minute
     #[arg(long)]
     quick: bool,
     /// Append the results to this file, as rows of a Markdown table
@@ -80,7 +80,7 @@ impl Options {
     fn plan(&self, nodes: u32, gateways: Option<u32>) -> Result<Plan> {
         let gateways = gateways.unwrap_or((nodes / 50).max(2));
         let fewest = nodes.div_ceil(CAPACITY) + 1;
-        ensure!((fewest..=nodes).contains(&gateways), "--gateways: {gateways} is not from {fewest} to {nodes}");
+        ensure!((fewest..=nodes).contains(&gateways), "--gateways: expected {fewest} to {nodes}, not {gateways}");
         Ok(Plan {
             shape: Shape { nodes, gateways },
             // With two, the witnesses' messages cross processes in a small cluster too.

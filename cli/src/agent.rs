@@ -110,8 +110,8 @@ struct GatewayArgs {
     #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
     #[arg(value_parser = interface)]
     egress_interface: Option<String>,
-    /// Put Egress IPs that are in none of the Node's subnets on this interface, for the Node's own routing daemon to
-    /// advertise. It is created if it is missing
+    /// The interface from which the Node's own BGP daemon advertises routed Egress IPs (those outside the Node's
+    /// subnets). The agent creates it if it is missing
     #[arg(long, env = "HOLDFAST_EGRESS_ROUTE_LINK", value_name = "NAME", requires = "egress_gateway")]
     #[arg(value_parser = route_link)]
     egress_route_link: Option<String>,

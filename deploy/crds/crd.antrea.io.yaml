@@ -30,7 +30,7 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Accepted")].status
       name: Accepted
       type: string
-    - description: Whether Holdfast serves every field that is set
+    - description: Whether Holdfast supports all fields in use
       jsonPath: .status.conditions[?(@.type=="Supported")].status
       name: Supported
       type: string
@@ -109,7 +109,7 @@ spec:
                       type: object
                     gracefulRestartTimeSeconds:
                       default: 120
-                      description: Ignored by Holdfast, whose graceful restart lasts as long as the agent's restart lease.
+                      description: Ignored by Holdfast, which takes the restart time from the agent's --restart-lease.
                       format: int32
                       maximum: 3600
                       minimum: 1
@@ -229,7 +229,7 @@ spec:
                   type: object
                 type: array
               effectiveNodes:
-                description: Number of those that no older policy selects.
+                description: Number of selected Nodes that no older policy selects.
                 type: integer
               selectedNodes:
                 description: Number of Nodes that nodeSelector matches.

@@ -132,13 +132,15 @@ impl Explainer<'_> {
         match (self.decided.steering.get(egress).map(|it| it.balance).unwrap_or_default(), zone(node)) {
             (Balance::First, _) => String::new(),
             (Balance::Spread, _) => {
-                " The balance is spread, so the Pod keeps this IP while it is available.".to_owned()
+                " With holdfast.dev/balance=spread, the Pod keeps this IP while it is available.".to_owned()
             }
-            (Balance::Zone, None) => " The balance is zone, but the Pod's Node has no zone label.".to_owned(),
+            (Balance::Zone, None) => " The Egress balances by zone, but the Pod's Node has no zone label.".to_owned(),
             (Balance::Zone, Some(own)) if zone(egress_node) == Some(own) => {
-                format!(" The balance is zone, and this IP is in the Pod's zone {own}.")
+                format!(" The Egress balances by zone, and this IP is in the Pod's zone {own}.")
             }
-            (Balance::Zone, Some(own)) => format!(" The balance is zone, but no IP is hosted in the Pod's zone {own}."),
+            (Balance::Zone, Some(own)) => {
+                format!(" The Egress balances by zone, but no IP is hosted in the Pod's zone {own}.")
+            }
         }
     }
 

@@ -68,7 +68,7 @@ impl Needs {
         for (pool, feature, nodes) in self.old_agents(decided, agents) {
             let mut named: Vec<String> = nodes.iter().take(NAMED_MAX).map(ToString::to_string).collect();
             named.extend((nodes.len() > NAMED_MAX).then(|| format!("and {} more", nodes.len() - NAMED_MAX)));
-            let why = format!("pool {pool} needs {feature}, and the agent is too old for that on {}", named.join(", "));
+            let why = format!("pool {pool} needs {feature}: upgrade the agent on {}", named.join(", "));
             let items = decided.addresses.iter().zip(&mut *states).filter(|(it, _)| it.pool.as_ref() == Some(pool));
             for (item, state) in items {
                 let text = match (&item.place, &*state) {

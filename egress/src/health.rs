@@ -118,7 +118,7 @@ impl Health {
     fn why_not_routed(&self, node: &str, pool: &str) -> Option<String> {
         self.of(node)?.routed_pools.iter().find(|it| *it == pool)?;
         let other = self.on_lan.get(pool)?.first()?;
-        Some(format!("its IPs are in a subnet of Node {other}, so they are not advertised as routes"))
+        Some(format!("the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP"))
     }
 
     /// Why the traffic of a Node's Pods does not get to an Egress IP.

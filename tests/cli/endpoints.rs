@@ -71,7 +71,7 @@ fn each_mistake_with_tls_is_named() {
         (tls, own("old"), "expired"),
         (tls, own("half"), "clientAuth"),
         (tls, own("foreign/admin/tls"), "not signed by a CA in its --trusted-ca-file"),
-        (tls, "--cacert foreign/admin/ca.crt".to_owned(), "not signed by a CA of the bundle"),
+        (tls, "--cacert foreign/admin/ca.crt".to_owned(), "not signed by a CA in this client's CA bundle"),
         (&plain.endpoints[0], own("admin/tls"), "does not use TLS"),
         (&metrics, String::new(), "not its metrics port"),
     ] {

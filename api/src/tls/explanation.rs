@@ -14,9 +14,9 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
 
 fn cause(error: &Error) -> Option<&'static str> {
     Some(match error {
-        Error::InvalidMessage(_) => "it does not use TLS, but a CA bundle is given here",
+        Error::InvalidMessage(_) => "it does not use TLS, but this client is configured with a CA bundle",
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "its certificate is not signed by a CA of the bundle that is given here"
+            "its certificate is not signed by a CA in this client's CA bundle"
         }
         Error::AlertReceived(Alert::CertificateExpired) => {
             "it rejected the client certificate as expired or not yet valid: renew that, or correct the clocks"

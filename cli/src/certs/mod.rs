@@ -62,7 +62,7 @@ pub struct CertsArgs {
 pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     let mut names = BTreeSet::new();
     if let Some(Wanted { name, .. }) = args.replicas.iter().chain(&args.users).find(|it| !names.insert(&it.name)) {
-        let why = "each --replica and --user needs its own, and the default user is admin";
+        let why = "each --replica and --user needs a unique name, and the default user is admin";
         return Err(Failure::Usage(format!("two certificates are named {name}: {why}")));
     }
     if args.dir.is_some() && args.kubeconfig.is_given() {

@@ -37,7 +37,7 @@ With the Egress gateway:
   LEASE       the longest that the Node's lease may still last, by the leader's clock
   TROUBLE     why the agent cannot host Egress IPs
   WITNESS     whether the agent vouches for other Nodes' leases while there is no leader
-  BGP         established and all sessions of the agent's BGP speaker, as in 1/2
+  BGP         sessions of the agent's BGP speaker: established/configured
   WARNINGS    why the Node cannot serve some pools or Pods, BGP sessions that are down, and settings to correct")]
     List {
         #[command(flatten)]

@@ -108,7 +108,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
     let (mut states, mut sessions) = ([AddressState::Unplaced], [session("old")]);
     needs(&bgp).explain(&decided, &agents, &mut states);
     needs(&bgp).describe(&decided, &agents, &mut sessions);
-    let why = "no Node is eligible: pool routed needs routed IPs (BGP), and the agent is too old for that on old";
+    let why = "no Node is eligible: pool routed needs routed IPs (BGP): upgrade the agent on old";
     assert_eq!(states, [AddressState::Blocked(why.to_owned())]);
     assert!(sessions[0].warnings[0].ends_with("pool routed: its agent is too old for routed IPs (BGP)"));
 

@@ -55,7 +55,7 @@ fn peer() -> Value {
         "multihopTTL": described(with_default(between(1, 255), 1), "The IP TTL of the session's packets."),
         "gracefulRestartTimeSeconds": ignored(
             with_default(between(1, 3_600), RESTART_SECONDS),
-            "whose graceful restart lasts as long as the agent's restart lease",
+            "which takes the restart time from the agent's --restart-lease",
         ),
         "keepaliveTimeSeconds": ignored(between(1, 65_535), "which derives it from the hold time"),
         "holdTimeSeconds": ignored(between(0, 65_535), "which offers a hold time of 3 seconds"),
@@ -91,7 +91,7 @@ fn spec() -> Value {
 pub(super) fn definition() -> Value {
     let status = json!({
         "selectedNodes": described(integer(), "Number of Nodes that nodeSelector matches."),
-        "effectiveNodes": described(integer(), "Number of those that no older policy selects."),
+        "effectiveNodes": described(integer(), "Number of selected Nodes that no older policy selects."),
         "conditions": described(conditions(), "The Accepted, Supported, Authenticated and AppliedToAll conditions."),
     });
     // Antrea's columns come first and in its order, so that scripts find them.
@@ -103,7 +103,7 @@ pub(super) fn definition() -> Value {
             "description": "Number of Nodes that the policy applies to",
         },
         of_condition("Accepted", ConditionType::Accepted, "status", "Whether the spec is in effect"),
-        of_condition("Supported", ConditionType::Supported, "status", "Whether Holdfast serves every field that is set"),
+        of_condition("Supported", ConditionType::Supported, "status", "Whether Holdfast supports all fields in use"),
         wide(of_condition("Message", ConditionType::Accepted, "message", "Why the spec is not in effect")),
     ]);
     let names = Names { kind: KIND, plural: PLURAL, singular: "bgppolicy", short: None, version: VERSION };

@@ -61,7 +61,7 @@ pub fn subnets(plugin: &Value, gateways: &[IpAddr]) -> Result<Vec<Subnet>, Strin
         subnet.gateway = subnet.gateway.or(given).or(first);
     }
     match gateways.iter().find(|gateway| subnets.iter().all(|it| it.gateway != Some(**gateway))) {
-        Some(unused) => Err(format!("--gateway {unused} is in no subnet that lacks a gateway")),
+        Some(unused) => Err(format!("--gateway {unused} is outside all subnets, or its subnet already has a gateway")),
         None => Ok(subnets),
     }
 }

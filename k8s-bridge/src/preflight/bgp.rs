@@ -25,7 +25,7 @@ pub async fn check(client: &Client, plan: &Plan) -> Vec<Check> {
     let of_secret = rights::granted(MANIFEST, "Role").into_iter();
     needed.extend(of_secret.map(|right| ResourceAttributes { namespace: namespace.clone(), ..right }));
     let findings =
-        [definition(client, plan.installs_crds).await, rights::ask(client, "rights for BGP", needed, FILE).await];
+        [definition(client, plan.installs_crds).await, rights::ask(client, "RBAC for BGP", needed, FILE).await];
     findings.into_iter().map(|finding| Check::new(finding, false)).collect()
 }
 

@@ -23,7 +23,7 @@ pub(super) fn steering(all: &BTreeMap<Name, Name>, diagnostics: &mut Diagnostics
     let excluded = |named: &IpNet| Some((*named, *steering.excluded.iter().find(|it| it.contains(named))?));
     if let Some((named, excluded)) = steering.destinations.iter().find_map(excluded) {
         let field = annotations::field("metadata", DESTINATIONS);
-        let text = format!("{field}: {named} has no effect: {EXCLUDED_DESTINATIONS} has {excluded}");
+        let text = format!("{field}: {named} has no effect: it is within {excluded} in {EXCLUDED_DESTINATIONS}");
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
     steering

@@ -39,7 +39,7 @@ impl Informer {
                 Ok(Err(kube::Error::Api(status))) if status.code == 403 => {
                     let is_news = self.note_known();
                     if is_news {
-                        warn!(why = status.message, "cannot watch NetworkAttachmentDefinitions; continuing without");
+                        warn!(why = status.message, "cannot watch NetworkAttachmentDefinitions; ignoring them");
                     }
                 }
                 // The watches of the other kinds report an API server that fails.

@@ -14,7 +14,7 @@ pub enum Error {
     #[error("cannot set the TCP MD5 password, which needs a kernel with CONFIG_TCP_MD5SIG: {0}")]
     Md5(nix::Error),
     /// TCP MD5 drops a segment with a wrong or missing signature in silence, so the causes look alike.
-    #[error("no answer to the connection attempt: the router is unreachable, or its TCP MD5 password differs")]
+    #[error("TCP connection timed out: the router is unreachable, or its TCP MD5 password differs")]
     NoAnswer,
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -26,7 +26,7 @@ pub enum Error {
     Notified(String),
     #[error("the router has ASN {found}, but the BGPPolicy says {expected}")]
     PeerAsn { found: u32, expected: u32 },
-    #[error("the router asks for a hold time of 0, with which it would keep the routes of a failed Node")]
+    #[error("the router's hold time is 0, so it would never drop a failed Node's routes: set it to 3 s or more")]
     NoHoldTime,
     #[error("the router refuses the speaker's hold time of 3 s: lower the router's minimum hold time")]
     HoldTimeRefused,
@@ -36,7 +36,7 @@ pub enum Error {
     Length(u16),
     #[error("the router sent a malformed message: {0}")]
     Malformed(#[from] BgpMessageParsingError),
-    #[error("the router sent a message out of order")]
+    #[error("the router sent an unexpected message for the session's state (FSM error)")]
     OutOfOrder,
 }
 

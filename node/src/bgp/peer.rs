@@ -181,7 +181,7 @@ async fn end(peering: &Peering, session: BgpSession<'_>, desired: &watch::Receiv
             let needs_longer = time > RESTART_TIME && session.has_routes_to_keep();
             session.close(None).await;
             if needs_longer && !extend_restart(peering, &routes, time).await {
-                warn!(peer = %peering.address, "cannot extend the restart time; the router will drop the routes");
+                warn!(peer = %peering.address, "cannot extend graceful restart; the router will drop the routes");
             }
             return;
         }

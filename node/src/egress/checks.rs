@@ -15,7 +15,7 @@ use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
 
 const RPFILTER: &str = "firewalld's strict IPv6 rpfilter drops packets from the tunnel: set IPv6_rpfilter=loose";
-const KEEP: &str = "routed IPs are not probed for, so with --lease-without-quorum=keep two Nodes may use one";
+const KEEP: &str = "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
 
 /// What the checks need besides the plan.
 pub struct Settings<'a> {

@@ -112,7 +112,7 @@ impl Target {
         };
         let start = format!("kubectl -n {} scale statefulset/{} --replicas={}", name.namespace, name.name, names.len());
         found.await.map_err(|why| {
-            Failure::Replica(format!("{why}\n{STOPPED}. If no attempt has restored {founder}, `{start}` gives up"))
+            Failure::Replica(format!("{why}\n{STOPPED}. To abort, if {founder} was never restored: `{start}`"))
         })?;
         let empty_others = async {
             for other in names.iter().filter(|name| **name != founder) {
@@ -141,7 +141,7 @@ impl Replicas {
         let set: StatefulSet = Api::namespaced(client.clone(), namespace).get(name).await.map_err(failed(&what))?;
         let noted = || set.annotations().get(REPLICAS)?.parse::<i32>().ok();
         let size = set.spec.replicas.filter(|size| *size > 0).or_else(noted).filter(|size| *size > 0);
-        let size = size.ok_or_else(|| Failure::Refused(format!("{what} has 0 replicas: scale it to its size")))?;
+        let size = size.ok_or_else(|| Failure::Refused(format!("{what} has 0 replicas: scale it back up first")))?;
         let container = set.spec.template.spec.iter().flat_map(|pod| &pod.containers).find_map(|container| {
             let port = container.ports.iter().flatten().find(|port| port.name.as_deref() == Some("grpc"))?;
             Some((container.clone(), port.container_port))
@@ -184,7 +184,9 @@ impl Replicas {
             let claim = claims.get_opt(&name).await.map_err(failed(&what))?;
             let phase = claim.and_then(|claim| claim.status?.phase).unwrap_or_else(|| "missing".to_owned());
             if phase != "Bound" {
-                return Err(Failure::Refused(format!("{what} is {phase}: each replica needs a Bound one, even empty")));
+                return Err(Failure::Refused(format!(
+                    "{what} is {phase}: each replica needs a Bound PVC, even if empty"
+                )));
             }
         }
         Ok(())

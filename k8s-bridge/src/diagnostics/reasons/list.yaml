@@ -86,7 +86,7 @@ conditions:
     object: Egress
     status: "False"
     reason: NoGateway
-    meaning: The Egress has destinations or a balance, which only the egress gateway implements.
+    meaning: The Egress has a destinations or balance annotation, which only the egress gateway implements.
     remedy: Enable the [egress gateway](../egress-gateway.md), or remove the annotations.
   - condition: SpecWritten
     object: Egress
@@ -151,7 +151,7 @@ conditions:
     object: BGPPolicy
     status: "False"
     reason: NothingAdvertised
-    meaning: It lacks `advertisements.egress` or peers. It still takes precedence over newer policies.
+    meaning: The policy has no `advertisements.egress` or no peers. It still takes precedence over newer policies.
     remedy: Add them.
   - condition: Accepted
     object: BGPPolicy
@@ -163,7 +163,7 @@ conditions:
     object: BGPPolicy
     status: "True"
     reason: Supported
-    meaning: No ignored field differs from its default.
+    meaning: No unsupported field differs from its default.
   - condition: Supported
     object: BGPPolicy
     status: "False"
@@ -179,7 +179,7 @@ conditions:
     object: BGPPolicy
     status: "False"
     reason: NoPassword
-    meaning: The Secret or the key of a peer is missing, so that session has no password.
+    meaning: The Secret is missing or has no key for a peer, so that peer's session has no password.
     remedy: If that is unintended, add the key that the message names.
   - condition: Authenticated
     object: BGPPolicy
@@ -473,7 +473,7 @@ events:
   - reason: NotFullyApplied
     type: Warning
     object: BGPPolicy
-    meaning: It has fields that Holdfast ignores, advertises nothing, or loses Nodes to an older policy.
+    meaning: The policy sets unsupported fields, advertises nothing, or is overridden by an older policy on some Nodes.
     remedy: See the message.
   - reason: PasswordUnavailable
     type: Warning

@@ -108,7 +108,7 @@ impl Reader {
     fn asn(&mut self, field: &str, value: &Value) -> u32 {
         let asn = self.number(field, value, u32::MAX, None);
         if asn == AS_TRANS {
-            self.refuse(field, value, "any ASN but this one, which is reserved as AS_TRANS");
+            self.refuse(field, value, "any ASN but AS_TRANS, which is reserved (RFC 6793)");
         }
         asn
     }
@@ -120,7 +120,7 @@ impl Reader {
             let Some(peer) = self.peer(&at, value) else { continue };
             match peers.iter().find(|other| (other.address, other.port) == (peer.address, peer.port)) {
                 Some(same) if *same == peer => {}
-                Some(_) => self.refuse(&format!("{at}.address"), &value["address"], "each address and port only once"),
+                Some(_) => self.refuse(&format!("{at}.address"), &value["address"], "one peer per address and port"),
                 None => peers.push(peer),
             }
         }
@@ -143,7 +143,7 @@ impl Reader {
         let address = peer["address"].as_str().and_then(|text| text.parse::<IpAddr>().ok());
         let address = address.map(|it| it.to_canonical()).filter(|it| can_be_peer(*it));
         if address.is_none() {
-            let allowed = "a unicast IPv4 or IPv6 address; a link-local IPv6 one would need an interface";
+            let allowed = "a unicast IPv4 or IPv6 address; IPv6 link-local peers are not supported";
             self.refuse(&format!("{at}.address"), &peer["address"], allowed);
         }
         Some(BgpPeer { address: address?, port, asn, ttl, password: None })

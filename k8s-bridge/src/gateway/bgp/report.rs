@@ -13,8 +13,8 @@ use crate::diagnostics::reasons::{ConditionReason, ConditionType, EventReason};
 
 /// The most items that a message names.
 const NAMED_MAX: usize = 10;
-const LIMITS: &str = "the speaker announces only egress IPs, never listens, offers a hold time of 3 s, and asks for a \
-                      graceful restart as long as the agent's restart lease";
+const LIMITS: &str = "the speaker advertises only egress IPs, accepts no connections, uses a hold time of 3 s, and \
+                      takes its graceful restart time from the agent's --restart-lease";
 
 /// One condition.
 #[derive(Clone, Debug)]
@@ -115,10 +115,10 @@ fn accepted(policy: &Policy, passwords: Option<&Passwords>, secret: &SecretState
 fn supported(policy: &Policy) -> Verdict {
     let kind = ConditionType::Supported;
     if policy.unsupported.is_empty() {
-        let message = format!("the defaults of listenPort and gracefulRestartTimeSeconds have no effect: {LIMITS}");
+        let message = format!("no unsupported field differs from its default; {LIMITS}");
         return Verdict::good(kind, ConditionReason::SUPPORTED, message);
     }
-    let message = format!("ignored: {}; {LIMITS}", named(&policy.unsupported, ", "));
+    let message = format!("unsupported fields are ignored: {}; {LIMITS}", named(&policy.unsupported, ", "));
     Verdict::bad(kind, ConditionReason::UNSUPPORTED_FIELDS, EventReason::NotFullyApplied, message)
 }
 
@@ -140,7 +140,7 @@ fn authenticated(policy: &Policy, passwords: Option<&Passwords>, secret: &Secret
     }
     Some(if !too_long.is_empty() {
         let keys = named(&too_long, ", ");
-        let message = format!("a password has at most {PASSWORD_MAX} bytes; in Secret {name} these are longer: {keys}");
+        let message = format!("passwords in Secret {name} exceed the limit of {PASSWORD_MAX} bytes: {keys}");
         bad(ConditionReason::MALFORMED, message)
     } else if !passwords.has_secret {
         let message = format!("Secret {name} does not exist, so the sessions have no password");
@@ -149,7 +149,7 @@ fn authenticated(policy: &Policy, passwords: Option<&Passwords>, secret: &Secret
         Verdict::good(kind, ConditionReason::PASSWORDS_SET, format!("Secret {name} has a password for every peer"))
     } else {
         let keys = named(&missing, ", ");
-        bad(ConditionReason::NO_PASSWORD, format!("Secret {name} has no password for these peers' keys: {keys}"))
+        bad(ConditionReason::NO_PASSWORD, format!("some peers have no password: Secret {name} lacks the keys {keys}"))
     })
 }
 

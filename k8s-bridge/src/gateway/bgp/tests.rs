@@ -150,7 +150,7 @@ fn a_node_gets_only_its_own_passwords_and_nothing_while_the_secret_is_unknown() 
     let long = "x".repeat(81);
     index.put_passwords(secret(&[("2001-db8--1-65001", long.as_str())]));
     let said = condition(&status(&index, &two, None), "Authenticated");
-    assert!(said.starts_with("False Malformed") && said.ends_with("longer: 2001-db8--1-65001"), "{said}");
+    assert!(said.starts_with("False Malformed") && said.ends_with("80 bytes: 2001-db8--1-65001"), "{said}");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn an_invalid_policy_is_reported_and_changes_no_node() {
         (json!({"localASN": null}), "spec.localASN: missing: an integer from 1 to 4294967295"),
         (json!({"bgpPeers": [peer("10.0.0.1", -1)]}), "spec.bgpPeers[0].asn: -1 is not allowed"),
         (json!({"bgpPeers": [peer("fe80::1", 1)]}), "spec.bgpPeers[0].address: \"fe80::1\" is not allowed"),
-        (json!({"bgpPeers": [peer("10.0.0.1", 1), peer("10.0.0.1", 2)]}), "each address and port only once"),
+        (json!({"bgpPeers": [peer("10.0.0.1", 1), peer("10.0.0.1", 2)]}), "one peer per address and port"),
         (json!({"nodeSelector": {"matchLabels": {"rack": 1}}}), "spec.nodeSelector: "),
         (json!({"nodeSelector": {"matchExpressions": [{"key": "a", "operator": "In"}]}}), "In needs at least one"),
     ] {

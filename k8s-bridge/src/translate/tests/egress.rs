@@ -126,7 +126,7 @@ fn destinations_and_balance_are_stored_in_one_form_and_shown() {
          holdfast.dev/excluded-destinations: 10.1.0.0/16",
     );
     let shown = |has_gateway| crate::status::steered(&stored, has_gateway, 0).expect("it has annotations");
-    assert_eq!(shown(true).message, "applies to 10.0.0.0/8, 2001:db8::/32 except 10.1.0.0/16; balance is zone");
+    assert_eq!(shown(true).message, "applies to 10.0.0.0/8, 2001:db8::/32 except 10.1.0.0/16; balance=zone");
     assert_eq!((shown(true).status, shown(false).status), ("True", "False"));
 }
 
