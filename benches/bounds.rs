@@ -1,4 +1,4 @@
-//! The longest entries: with many waiters, with many held addresses, and with many pools.
+//! The slowest log entries to apply: with many waiters, with many held addresses, and with many pools.
 //!
 //! `cargo xtask bench bounds` prints one line for each case. They are the worst cases, not usual ones.
 

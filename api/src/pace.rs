@@ -1,4 +1,4 @@
-//! When an agent sends its heartbeats, and when it connects again.
+//! An agent's heartbeat intervals, stream timeout and reconnect delay.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The names of interfaces that are added again after a CNI DEL (hot-plug).
 //!
-//! The ledger refuses a name that has been detached, so that a delayed Attach leaves nothing behind. Each further life of
-//! an interface therefore has a name of its own, which a delayed Detach of an earlier life cannot end either.
+//! The ledger refuses a name that has been detached, so that a delayed Attach leaks no IP. An interface that is added
+//! again therefore gets a new name, which also protects it from a delayed Detach of the previous one.
 
 /// It has only characters of a container ID, so that an agent of an older release can still end the attachment.
 const AGAIN: &str = ".again-";

@@ -1,4 +1,4 @@
-//! The cluster's topology in parts, so that an agent is sent only those that it lacks.
+//! Shards the cluster's topology (Nodes, CIDRs and pools) into parts, so that only changed parts are sent to an agent.
 
 use prost::Message;
 use ring::digest::{SHA256, digest};

@@ -1,4 +1,4 @@
-//! One process of simulated agents: their machines' power, addresses and tunnel.
+//! A worker process that runs simulated agents, and simulates their Nodes' power state, addresses and tunnel.
 //!
 //! It reads [`Request`]s from standard input, and writes [`Summary`]s to standard output, as lines of JSON.
 

@@ -1,4 +1,4 @@
-//! The controller with the agents of a large cluster: its cost at rest, the loss of a Node, and the loss of the leader.
+//! Measures the controller in a large cluster: steady-state CPU and memory, Node failover, and leader failover.
 //!
 //! `cargo xtask bench fleet --nodes 5000 --seconds 60 --alone`
 //!

@@ -1,4 +1,4 @@
-//! The cluster's Kubernetes objects. Each follows from its number.
+//! Generates the cluster's Kubernetes objects, each from its index.
 
 use std::net::Ipv4Addr;
 use std::sync::LazyLock;

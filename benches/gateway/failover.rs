@@ -1,4 +1,4 @@
-//! Egress failover with a lease of 1 s: power cuts, drains, and a watch for false failovers on a busy machine.
+//! Egress failover with a lease of 1 s: power cuts, drains, and false failovers under CPU load.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,7 @@
-//! Chooses which of an Egress's IPs a Pod leaves from, and gives the Pod a block of that IP's source ports.
+//! Chooses each Pod's SNAT IP among the IPs of its Egress, and gives the Pod a block of that IP's source ports.
 //!
-//! An IP is *available* while a Node is assigned to host it. That includes the time in which it fails over or is
-//! drained: its connections survive that, but not a change of the Pod's IP.
+//! An IP is *available* while a Node is assigned to host it. It stays available during a failover or a drain, because
+//! connections survive those, but would break if the Pod switched to another egress IP.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,7 +1,7 @@
-//! The pools that an agent of an earlier release cannot serve, because they need a feature that it lacks.
+//! Version skew: finds the pools that need a feature which agents of an earlier release lack.
 //!
 //! Such an agent ignores the fields that it does not know, and reports no fault. So the leader excludes its Node from
-//! these pools, even if no other Node is left, and says why.
+//! these pools, even if no other Node is left, and reports the reason in the status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

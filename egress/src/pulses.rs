@@ -1,7 +1,7 @@
-//! Notices that the threads which read the agents' streams are behind.
+//! Measures the scheduling lag of the tokio runtimes that read the agents' streams.
 //!
 //! The leader's event loop has a thread of its own, so its ticks can be on time while heartbeats wait unread behind
-//! other work. Such silence must not count against an agent.
+//! other work. That delay must not get an agent declared lost.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

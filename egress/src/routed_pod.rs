@@ -1,4 +1,4 @@
-//! One Pod IP with its way out for each of its Egresses, and its form in the agents' protocol.
+//! One Pod IP with the SNAT IP and Egress Node of each of its Egresses, and its conversion to and from `PodRoute`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Sends each agent what it lacks of the cluster's topology. No clock and no I/O.
+//! Sends each agent the parts of the cluster's topology that it does not have yet. No clock and no I/O.
 
 use holdfast_api::topology::{PARTS, split};
 use holdfast_api::v1;

@@ -1,4 +1,7 @@
-//! Selects the agents that send fast heartbeats. All others are idle, so a large cluster costs the leader little.
+//! Selects the *watched* agents, which send fast heartbeats. All others are *idle* and send one every 10 s, which keeps
+//! the leader's load low in a large cluster.
+//!
+//! To *call* an idle agent is to ask it for a heartbeat at once. A *roll call* calls all of them.
 //!
 //! No clock and no I/O.
 

@@ -1,7 +1,8 @@
-//! Runtimes beside the one that runs Raft.
+//! Separate tokio runtimes for work that must not delay Raft.
 //!
 //! tokio runs tasks in the order in which they wake. Behind a long computation or thousands of agents, Raft's
-//! heartbeats would be late, and the replica would lose its leadership. The kernel shares the cores among threads.
+//! heartbeats would be late, and the replica would lose its leadership. Separate threads avoid that, because the kernel
+//! preempts them.
 
 use std::panic::resume_unwind;
 use std::time::Duration;

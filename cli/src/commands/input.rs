@@ -1,4 +1,4 @@
-//! The manifests of `apply` and `dev`, checked against every limit that their commands will meet on the way.
+//! Loads the manifests of `apply` and `dev`, and checks them in advance against the gRPC, Raft and ledger limits.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -3,7 +3,7 @@
 //! | file | does |
 //! |---|---|
 //! | `order` | accepts client flags before the subcommand |
-//! | `tips` | leads from an error, such as a habit of kubectl or etcdctl, to what works |
+//! | `tips` | suggests the correct syntax after a usage error, such as a kubectl or etcdctl habit |
 //! | `values` | checks paths |
 //! | `variables` | warns of `HOLDFAST_*` variables that nothing reads |
 

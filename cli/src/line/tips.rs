@@ -1,4 +1,4 @@
-//! Tips that lead from a usage error to what works.
+//! Adds tips to usage errors that suggest the correct subcommand or flag.
 
 use std::ffi::OsString;
 

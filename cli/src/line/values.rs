@@ -1,4 +1,4 @@
-//! Gives every argument of a kind the same checks, so that no subcommand can lack them.
+//! Validates the path arguments of all subcommands in one place, and adds the alias `ls`.
 
 use std::any::TypeId;
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! Finds `HOLDFAST_*` variables that have no effect.
 //!
-//! They are no error: after a rollback, a Pod may still have the variables of a newer release.
+//! They only cause a warning: after a rollback, a Pod may still have the variables of a newer release.
 
 use std::collections::BTreeSet;
 

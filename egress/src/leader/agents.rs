@@ -1,4 +1,5 @@
-//! The leader's end of the agents' streams: it welcomes them, hears their reports and sends their orders.
+//! The leader's end of the agents' gRPC streams: accepts them, handles each heartbeat (`NodeReport`), and sends leases
+//! and updates (`NodeOrder`).
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Reads what the ledger keeps of an Egress for the gateway: `spec.bandwidth`, destinations and balance.
+//! Reads an Egress's `spec.bandwidth`, and its destinations and balance annotations, from the ledger.
 
 use holdfast_statemachine::Ledger;
 

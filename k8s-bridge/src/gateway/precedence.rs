@@ -1,8 +1,9 @@
 //! Decides which of the Egresses that select a Pod gets each destination.
 //!
-//! An Egress matches a destination that is in one of its CIDRs, and in none that it excludes. Of those that match, an
-//! accepted one wins, then the one with the longest prefix, and then the oldest. Each CIDR that any of them names gets
-//! a winner, which holds for all its addresses outside longer CIDRs. So no CIDR is ever split.
+//! An Egress matches a destination that is in one of its CIDRs, and in none that it excludes. Among the matches, a
+//! version that the ledger has accepted wins, then the longest prefix, and then the oldest Egress.
+//!
+//! The result is a longest prefix match table whose entries are CIDRs from these Egresses, so no CIDR is ever split.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What an import changes, who keeps which address, and what is in its way. Pure.
+//! The import plan: the objects to change, the owner of each address, and conflicts. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

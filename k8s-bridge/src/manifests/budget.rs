@@ -1,7 +1,7 @@
-//! The one budget of an input, whatever its files, documents and formats.
+//! The memory limit for parsing manifests, shared by all files and documents of one input.
 //!
-//! It counts bytes of memory, by estimates that are a little high. Most of them are never given back, although
-//! documents are dropped one by one, so the budget also bounds the time.
+//! Sizes are slight overestimates. Most bytes stay counted after their document is dropped, so the budget also bounds
+//! the parsing time.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! What an API server makes of an object before it validates it.
+//! The conversions that an API server applies before validation: null labels and annotations, and v1alpha2 IPPools.
 
 use serde_json::{Map, Value};
 

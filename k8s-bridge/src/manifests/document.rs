@@ -1,4 +1,4 @@
-//! One document of a file, without a type.
+//! One YAML or JSON document, not yet parsed as a Kubernetes kind.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The files of kustomize and Helm. They lie among manifests, and are none.
+//! Recognises kustomize and Helm files, which share directories with manifests but are not Kubernetes objects.
 
 use std::path::Path;
 

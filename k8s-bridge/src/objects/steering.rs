@@ -1,4 +1,4 @@
-//! What an Egress's annotations say about its traffic: the destinations, and how its IPs share the Pods.
+//! An Egress's steering annotations: the destination CIDRs that it applies to, and how Pods are balanced over its IPs.
 
 use std::collections::BTreeSet;
 use std::fmt;

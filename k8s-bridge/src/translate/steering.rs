@@ -1,7 +1,7 @@
 //! Reads an Egress's annotations for destinations and balance.
 //!
-//! None of them has a safe fallback, and a new list beside an old one may mean what nobody asked for. So one mistake
-//! refuses the whole Egress, and its last accepted version stays in effect.
+//! None of them has a safe fallback, and combining one new list with the previous value of the other could select the
+//! wrong traffic. So one invalid value rejects the whole Egress, and its last accepted version stays in effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 

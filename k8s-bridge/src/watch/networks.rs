@@ -1,7 +1,7 @@
 //! Watches `NetworkAttachmentDefinitions`, and queues the StatefulSets and Pods that depend on them.
 //!
-//! Their CRD comes with Multus. A cluster may lack it, or get it later, so nothing waits for their list but the CNI ADD
-//! of a Pod that joins networks.
+//! Their CRD comes with Multus. It may be missing or be installed later, so only the CNI ADD of a Pod with secondary
+//! networks waits for the initial list.
 
 use holdfast_statemachine::Name;
 use kube::api::ListParams;

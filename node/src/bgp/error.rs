@@ -1,4 +1,4 @@
-//! Why a BGP session has ended or did not begin. Users read these texts in `holdfast node list`.
+//! BGP session errors. Users read these texts in `holdfast node list`.
 
 use std::io;
 

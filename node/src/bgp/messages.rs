@@ -1,4 +1,4 @@
-//! The BGP messages that the speaker sends and reads. netgauze has their wire format.
+//! Builds and parses the speaker's BGP messages. The netgauze crates implement the wire format.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

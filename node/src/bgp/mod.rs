@@ -8,7 +8,7 @@
 //! | `messages` | builds and reads messages |
 //! | `session` | runs one TCP connection |
 //! | `status` | keeps the state of each peer |
-//! | `peer` | reconnects, and ends the last session |
+//! | `peer` | reconnects with backoff, and handles shutdown |
 //! | `speaker` | runs all peers on one thread |
 //!
 //! # Stale routes

@@ -1,4 +1,4 @@
-//! One BGP peer: keeps a session to it up, and ends the last one as the agent's exit needs.
+//! One BGP peer: reconnects with backoff, and on shutdown either withdraws the routes or begins a graceful restart.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Advertises routed IPs: by the agent's BGP speaker, and on the route link for the Node's own routing daemon.
 //!
-//! An IP is advertised while the data plane has its SNAT, and the fence lets it through under a lease. A thread of its
-//! own follows the lease, so that a slow pass of the data plane neither lets an address expire nor delays a withdrawal.
+//! An IP is advertised only while its SNAT rules are programmed and the Node has a valid lease for it. A separate
+//! thread tracks the lease, so that a slow data plane update neither lets an address expire nor delays a withdrawal.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! Lets the Pods in the journal start after a reboot while no leader is reachable.
 //!
-//! A checkpoint on disk has the cluster's CIDRs, and the destinations of local Pods to which no Egress applies. That
-//! traffic is not touched. All other external traffic of the Pods in the journal is dropped. The checkpoint may
-//! therefore be stale, except when an Egress comes to apply to traffic that it lists.
+//! A checkpoint on disk lists the traffic that needs no Egress: the cluster's CIDRs, and for each local Pod the
+//! destinations to which no Egress applies. That traffic passes, and all other external traffic of these Pods is
+//! dropped. A stale checkpoint is therefore safe, unless an Egress has since been applied to traffic that it lists.
 
 use std::collections::HashMap;
 use std::fs;

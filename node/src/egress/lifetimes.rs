@@ -1,5 +1,5 @@
-//! Keeps addresses on the route link with lifetimes that follow the lease, so that the kernel removes them in time if
-//! the agent is dead or stopped.
+//! Ties the lifetime (`valid_lft`) of each address on the route link to the lease, so that the kernel removes the
+//! address in time if the agent is dead or stopped.
 
 use std::collections::BTreeSet;
 use std::io;

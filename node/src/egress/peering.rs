@@ -1,4 +1,5 @@
-//! Decides whether the speaker's sessions let the Node serve routed pools. No clock and no I/O.
+//! The BGP health check: a Node can serve a routed pool only with an established session for the pool's IP family. No
+//! clock and no I/O.
 
 use std::time::{Duration, Instant};
 

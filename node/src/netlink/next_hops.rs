@@ -1,4 +1,4 @@
-//! The next hops of a route, in each form that the kernel has for them.
+//! Reads the next hops of a route: a single gateway, a multipath route, or a nexthop object.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

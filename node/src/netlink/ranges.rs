@@ -1,4 +1,4 @@
-//! A value for every address of one family, such as the outcome of a longest prefix match.
+//! An interval map over all addresses of one IP family, such as a flattened longest prefix match table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

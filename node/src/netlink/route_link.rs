@@ -1,7 +1,7 @@
-//! The link that has the addresses which the Node advertises as routes.
+//! The route link: the interface that holds the egress IPs which the Node advertises by BGP.
 //!
-//! One that is missing is made as a veth pair, which carries no traffic. Not every kernel has dummy links, and a bridge
-//! without ports may lose its carrier, for which a routing daemon would withdraw its addresses.
+//! If it is missing, the agent creates it as a veth pair that carries no traffic. Not every kernel has dummy links, and
+//! a Linux bridge without ports may lose carrier, which would make a routing daemon withdraw the routes.
 
 use std::io;
 

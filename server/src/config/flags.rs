@@ -1,4 +1,4 @@
-//! The options of `holdfast serve`, as flags, environment variables and keys of the file.
+//! The options of `holdfast serve`, as flags, environment variables and keys of the configuration file.
 
 use std::path::PathBuf;
 

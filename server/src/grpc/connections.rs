@@ -1,4 +1,4 @@
-//! The connections of the gRPC port: their TLS handshakes, and their end.
+//! Accepts and closes the connections of the gRPC port, and runs their TLS handshakes.
 //!
 //! Connections are closed without a reset, which would leave the outcome of a client's calls unknown.
 

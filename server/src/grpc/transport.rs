@@ -1,4 +1,4 @@
-//! Serves HTTP/2 on the connections of the gRPC port, and those of agents on threads of their own.
+//! The HTTP/2 server of the gRPC port. With TLS, agents' connections are served on a separate runtime.
 
 use std::convert::Infallible;
 use std::num::NonZero;

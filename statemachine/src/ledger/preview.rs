@@ -1,4 +1,5 @@
-//! The changes that one command would make, found in place. Operators get a [`DryRun`](crate::DryRun) on a copy.
+//! Previews a command's changes by applying it and rolling it back. Operators get a [`DryRun`](crate::DryRun) on a
+//! copy.
 
 use super::{Ledger, LeftAlone};
 use crate::Change;

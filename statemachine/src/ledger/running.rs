@@ -1,4 +1,4 @@
-//! The addresses that a StatefulSet's Pod says it runs with (R25.8 to R25.11).
+//! Records the addresses that a StatefulSet's Pod actually uses, as the Pod object reports them (R25.8 to R25.11).
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Keeps the addresses of one zonal Egress and family in different zones: R11.43.
+//! Zone anti-affinity: spreads the IPs of one family of an Egress with `balance: zone` over different zones (R11.43).
 
 use std::net::IpAddr;
 

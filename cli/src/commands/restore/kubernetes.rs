@@ -5,7 +5,7 @@
 //! 3. A Pod with each other volume sets its data aside.
 //! 4. The StatefulSet is scaled up, and the empty replicas are added and promoted.
 //!
-//! No claim is deleted, so this works with any storage. It may be repeated after an interruption at any step.
+//! No PVC is deleted, so this works with any storage. It may be repeated after an interruption at any step.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Watches a resource whose CRD or RBAC permissions a cluster may lack, or get later.
+//! Watches an optional resource: its CRD or RBAC permissions may be missing, or be installed later.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

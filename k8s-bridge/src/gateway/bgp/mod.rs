@@ -9,7 +9,7 @@
 //! | `passwords` | reads the Secret with the TCP MD5 keys |
 //! | `index` | matches policies to Nodes, and computes incremental updates |
 //! | `report` | the conditions of a policy |
-//! | `listing` | watches a resource that may be undefined or forbidden |
+//! | `listing` | watches a resource whose CRD or RBAC permissions may be missing |
 //! | `writer` | writes status and Events |
 //! | `controller` | connects these for one leader session |
 //!

@@ -1,4 +1,4 @@
-//! What users are told about a BGPPolicy: its status, and which of its conditions deserve a Warning.
+//! Builds a BGPPolicy's status, and decides which of its conditions also cause a Warning Event.
 
 use std::sync::Arc;
 

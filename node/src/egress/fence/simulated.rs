@@ -1,4 +1,4 @@
-//! What the fence's table does in the kernel, for a simulated agent.
+//! An in-memory model of the fence's nftables table, for simulated agents.
 
 use std::collections::BTreeMap;
 use std::io;

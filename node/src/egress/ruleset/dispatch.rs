@@ -1,6 +1,6 @@
-//! Chooses a chain by a packet's Pod, and then by its other end.
+//! Verdict maps that select a chain by a packet's Pod IP, and then by its remote IP.
 //!
-//! That costs one hash lookup. Only a Pod whose Egresses have destinations adds a search among its own ranges. Pods
+//! That costs one hash lookup. A Pod whose Egresses have destinations needs a second lookup, in an interval map. Pods
 //! with the same ranges and chains share that map.
 
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
-//! An agent without a kernel, of which `cargo xtask bench fleet` runs thousands. It is no stable interface.
+//! A simulated agent that needs no kernel state. `cargo xtask bench fleet` runs thousands. This API is not stable.
 //!
-//! All that talks to the controller or to a witness is the real agent's code: streams, heartbeats, leases and vouches.
+//! It uses the real agent's code to talk to the controller and the witnesses: streams, heartbeats, leases and vouches.
 //! Only nftables, the tunnel and the data plane are simulated. The Node's Pods have their IPs from another IPAM.
 
 mod plane;
