@@ -8,7 +8,7 @@ use crate::v1;
 const HEARTBEAT: Duration = Duration::from_millis(500);
 /// How long the answer to a stream's first report may take, which waits for the ledger.
 const FIRST_ANSWER: Duration = Duration::from_secs(4);
-/// The pause before a stream is opened again, and the longest one of an idle agent.
+/// The reconnect delay, and the maximum jitter that an idle agent adds to it.
 const RECONNECT: Duration = Duration::from_millis(100);
 const RECONNECT_IDLE: Duration = Duration::from_secs(5);
 /// The shortest pause between two calls of `Agent.Heartbeat`.
@@ -26,7 +26,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// That of a stream whose `Welcome` names this lease.
+    /// Starts timing a stream whose `Welcome` has this lease duration.
     pub fn new(lease: Duration, now: Instant) -> Pace {
         Pace { lease, heard: now, has_grant: false, idle_until: None }
     }
@@ -50,7 +50,7 @@ impl Pace {
         self.idle_until
     }
 
-    /// When the agent gives the stream up, unless an order comes. A new connection is sooner than TCP's next attempt.
+    /// When the stream times out, unless an order arrives. Reconnecting is faster than waiting for TCP to retransmit.
     pub fn deadline(&self) -> Instant {
         match self.idle_until {
             None if self.has_grant => self.heard + self.lease / 2,
@@ -59,9 +59,9 @@ impl Pace {
     }
 }
 
-/// The pause before a stream that has ended or failed is opened again. `is_idle`: by the last grant of any stream.
+/// The delay before reconnecting. `is_idle` is whether the last grant, on any stream, made the agent idle.
 ///
-/// Thousands of idle agents spread their TLS handshakes, and so leave the way free for the Nodes that host IPs.
+/// Idle agents add jitter, so that thousands of TLS handshakes do not delay the Nodes that host IPs.
 pub fn reconnect_pause(is_idle: bool) -> Duration {
     if is_idle { RECONNECT + RECONNECT_IDLE.mul_f64(rand::random()) } else { RECONNECT }
 }

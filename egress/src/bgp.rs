@@ -19,7 +19,7 @@ const ESTABLISHED: &str = "Established";
 /// The BGP state of one Raft term.
 pub struct Bgp {
     gateway: Arc<Gateway>,
-    /// The Nodes whose stream has had their present configuration.
+    /// The Nodes whose current configuration has been sent on their stream.
     sent: HashSet<Name>,
     /// The sessions of each Node that has some.
     peers: HashMap<Name, Vec<v1::BgpPeerStatus>>,
@@ -43,7 +43,7 @@ impl Bgp {
         changed
     }
 
-    /// A Node's configuration, if it is known and its stream has not had it.
+    /// A Node's configuration, if it is known and has not been sent on its stream yet.
     pub fn unsent(&self, node: &Name) -> Option<v1::BgpConfig> {
         if self.sent.contains(node) { None } else { self.gateway.view.speaker(node).map(message) }
     }
@@ -84,7 +84,8 @@ impl Bgp {
         }
     }
 
-    /// The pools that are routed on some Node. That of a lost Node still counts: it has not become a part of a subnet.
+    /// The pools that are routed on some Node. A lost Node's last report still counts, because the subnets have not
+    /// changed.
     pub fn routed_pools(&self) -> impl Iterator<Item = &Name> {
         self.routed_counts.keys()
     }
@@ -95,7 +96,7 @@ impl Bgp {
         let count =
             |is_up: bool| self.peers.values().flatten().map(|it| i64::from(is_established(it) == is_up)).sum::<i64>();
         self.gateway.count_bgp_peers(count(true), count(false));
-        // The report of a deleted Node counts until there is a better one.
+        // The report of a deleted Node counts until an existing Node reports.
         let is_deleted = |node: &&Name| !is_reporting(node) && !decided.nodes.contains_key(*node);
         let deleted: Vec<Name> = self.routed.keys().filter(is_deleted).cloned().collect();
         if deleted.is_empty() || !decided.nodes.keys().any(is_reporting) {

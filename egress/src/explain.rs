@@ -47,7 +47,7 @@ impl Explainer<'_> {
             Some(to) => vec![longest_match(by_destination, to).unwrap_or(default)],
             None => std::iter::once(default).chain(by_destination).collect(),
         };
-        // An old agent leaves no traffic of a selected Pod alone.
+        // An old agent drops a selected Pod's traffic even to destinations that have no Egress.
         let is_dropped = selected && self.routes.has_old_agent(&pod.node);
         routes.into_iter().map(|route| self.path(pod, address, route, is_dropped, destination)).collect()
     }

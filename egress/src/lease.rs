@@ -216,8 +216,8 @@ impl Agent {
         let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
         self.trouble = report.trouble;
-        // A Node that does not give an address up gets no more leases, and so loses it all the same. Exporting
-        // many connections may take longer than a short lease.
+        // A Node that does not give an address up gets no more leases, so it loses the address anyway. Exporting many
+        // connections may take longer than a short lease.
         let patience = lease.max(Duration::from_secs(3));
         if report.lease == 0 || self.owed.values().any(|since| now > *since + patience) {
             return false;

@@ -13,7 +13,7 @@ use holdfast_statemachine::Name;
 
 use crate::lease::Agent;
 
-/// How many agents are watched to notice a mass failure. One that hits a tenth of the Nodes shows in 99 % of all cases.
+/// How many agents are sampled to detect a mass failure. A failure of 10 % of the Nodes is detected 99 % of the time.
 const SAMPLE: usize = 64;
 /// The least time between two roll calls. Otherwise heartbeats that are late under load would cause ever more load.
 const ROLL_CALL_PAUSE: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ impl Watchlist {
         needed: impl Iterator<Item = &'a Name>,
     ) {
         self.watched = (nodes.max(agents.len()) > self.sample).then(|| {
-            // A hash keeps the sample apart from racks and zones, and gives every leader the same one.
+            // A hash makes the sample independent of racks and zones, and gives every leader the same one.
             let mut sample: Vec<_> =
                 agents.iter().filter(|(_, it)| it.is_active()).map(|(node, _)| (spread(node), node)).collect();
             sample.sort_unstable();
@@ -63,8 +63,8 @@ impl Watchlist {
 
     /// Whether all idle agents are to be called now, because more of them may have failed.
     ///
-    /// Then the share of silent agents is known before a lease ends, and no IP visits one dead Node after another. The
-    /// failure of a Node that hosts IPs says nothing about the idle ones, and so costs no work for each of them.
+    /// Then the share of silent agents is known before a lease ends, and no IP is moved from one dead Node to the next.
+    /// The failure of a Node that hosts IPs says nothing about the idle ones, and so costs no work for each of them.
     pub fn begins_roll_call(&mut self, agents: &BTreeMap<Name, Agent>, lease: Duration, now: Instant) -> bool {
         if self.called.is_some_and(|at| now < at + ROLL_CALL_PAUSE) {
             return false;

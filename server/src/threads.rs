@@ -29,9 +29,9 @@ impl Threads {
     /// Runs a future on these threads until it ends or is dropped.
     ///
     /// In tokio 1.54 the thread that waited for the network runs the task that it wakes, and no other thread takes its
-    /// place meanwhile (`Builder::enable_eager_driver_handoff` would change that, and is unstable). One long computation
-    /// would thus hold up all connections, although the other threads are idle. An empty task from outside wakes one of them,
-    /// which then takes that place.
+    /// place meanwhile (`Builder::enable_eager_driver_handoff` would change that, and is unstable). One long
+    /// computation would thus hold up all connections, although the other threads are idle. Spawning an empty task from
+    /// outside wakes one of them, which then polls the network.
     pub async fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
         let mut running = JoinSet::new();
         running.spawn_on(future, self.handle());

@@ -82,20 +82,20 @@ impl Term {
         self.due.extend(waiting.take(DEFERRED_MAX));
     }
 
-    /// There may be an order for every Node.
+    /// Schedules a round through all streams, because every Node may need an order.
     pub(super) fn defer_all(&mut self) {
         self.is_round_due = true;
     }
 
-    /// Notes news of an agent. A new leader does not watch the Node of a static IP yet, and its first order would take
-    /// that IP away unless it is assigned before.
+    /// Records that an agent's state has changed. A new leader does not watch the Node of a static IP yet, and its
+    /// first order would take that IP away unless it is assigned before.
     fn note_change(&mut self, node: &Name) {
         self.has_deferred_change = true;
         let may_hold = self.sessions.agents.get(node).is_some_and(|it| it.may_hold.iter().any(|all| !all.is_empty()));
         self.has_changed |= may_hold || self.sessions.watchlist.has(node);
     }
 
-    /// Answers the stream of this Node that waits, if there is one.
+    /// Accepts or refuses this Node's pending stream, if it has one.
     pub(super) fn welcome(&mut self, node: &Name) {
         // Until the first listing is in the ledger, every Node is unknown. Refused agents would keep reconnecting.
         if !self.decided.is_adopted && !self.knows(node) {
@@ -133,7 +133,7 @@ impl Term {
     fn hear(&mut self, node: Name, mut report: v1::NodeReport) {
         let now = Instant::now();
         let mut is_leaving = self.cluster.as_ref().is_some_and(|it| it.nodes.get(&node).is_none_or(|it| it.leaving));
-        // An agent that stops while its Pod stays is stopped by its Node, so no successor may follow for minutes.
+        // If an agent stops although its Pod is not being deleted, its Node stopped it, and it may be gone for minutes.
         if let Some(stream) = self.streams.get_mut(&node).filter(|_| !is_leaving && report.last_lease_ms > Some(0)) {
             let may_stay = |uid: &String| self.cluster.is_none() || self.gateway.view.runs_on_host(uid);
             let deadline = stream.stop_deadline.get_or_insert(now + WATCH_LAG);

@@ -98,7 +98,7 @@ impl Precedence {
     }
 }
 
-/// The candidates that only age sets apart for the last CIDR of a path, the oldest first.
+/// The best candidates for the last CIDR of a path, oldest first. Only age breaks the tie between them.
 fn best(candidates: &[Candidate], path: &[&Mentions]) -> Vec<usize> {
     let excluded: BTreeSet<usize> = path.iter().flat_map(|it| &it.excluded_by).copied().collect();
     for is_accepted in [true, false] {

@@ -41,7 +41,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The NOTIFICATION that the router is owed.
+    /// The NOTIFICATION to send to the router for this error, if any.
     pub fn notification(&self) -> Option<BgpNotificationMessage> {
         use BgpNotificationMessage as Notification;
         let value = Box::default();

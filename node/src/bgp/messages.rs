@@ -55,7 +55,7 @@ pub fn take(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
         return Err(Error::Length(length));
     }
     let Some(bytes) = buffer.get(..usize::from(length)) else { return Ok(None) };
-    // No route is learned, so none that the parser refuses should end the session.
+    // The speaker learns no routes, so it skips UPDATEs unparsed: a parse error would end the session.
     let received = if kind == BgpMessageType::Update as u8 {
         Received::Update
     } else {
@@ -95,7 +95,7 @@ fn family(peering: &Peering) -> AddressType {
 /// The OPEN that asks a router to keep the routes for `restart_time` after the connection is closed.
 pub fn open(peering: &Peering, has_restarted: bool, restart_time: Duration) -> BgpMessage {
     let seconds = u16::try_from(restart_time.as_secs()).unwrap_or(u16::MAX).min(RESTART_SECONDS_MAX);
-    // The kernel forwards without the agent. What it no longer hosts, the End-of-RIB right after the OPEN removes.
+    // The kernel forwards without the agent. The End-of-RIB right after the OPEN removes stale routes.
     let forwarding = [GracefulRestartAddressFamily::new(true, family(peering))];
     let graceful_restart = GracefulRestartCapability::new(has_restarted, false, seconds, forwarding);
     let capabilities = BgpOpenMessageParameter::new_capabilities([

@@ -108,7 +108,8 @@ impl Task {
                     };
                     has_restarted = false;
                     last_error.clear();
-                    // A router that ends each session at once, as for a prefix limit, must not be called in a loop.
+                    // A router that ends each session at once, as for a prefix limit, must not cause a tight reconnect
+                    // loop.
                     if began.elapsed() > HOLD_TIME {
                         backoff = BACKOFF_MIN;
                     }

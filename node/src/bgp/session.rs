@@ -18,7 +18,7 @@ use super::status::State;
 
 /// A third of the hold time, as RFC 4271 suggests.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(1);
-/// How long a close waits for that of the router.
+/// How long to wait for the router to close its side of the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The IPs to announce, with their epochs.

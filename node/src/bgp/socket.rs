@@ -13,7 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::error::Error;
 use super::peering::Peering;
 
-/// Linux repeats a SYN after 1 s. A new attempt is sooner than its next repetition.
+/// Linux retransmits a SYN after 1 s. After that, a new connection is faster than the next retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Ends a connection whose router sends KEEPALIVEs but does not read, which bounds what waits to be sent.
 const SEND_TIMEOUT_MS: u32 = 10_000;

@@ -48,14 +48,14 @@ impl Permit {
     }
 }
 
-/// The session's end. It never blocks.
+/// The session's handle to the advertiser. It never blocks.
 pub struct Permits {
     thread: Sender<Option<Permit>>,
     last: Permit,
 }
 
 impl Permits {
-    /// Those of an agent that has no advertiser.
+    /// A handle that discards its updates, for an agent that has no advertiser.
     pub fn unread(fence: &Fence) -> Permits {
         Permits { thread: channel().0, last: Permit::of(fence) }
     }
@@ -78,7 +78,7 @@ pub struct Advertising {
     pub peers: Vec<BgpPeerStatus>,
 }
 
-/// The data plane's end.
+/// The data plane's handle to the advertiser.
 pub struct Advertiser {
     routes: Arc<Mutex<Routes>>,
     thread: Sender<Option<Permit>>,
@@ -92,7 +92,7 @@ pub struct Advertiser {
 }
 
 impl Advertiser {
-    /// `changed` is called when a BGP session changes. The thread stops the speaker once both ends are dropped.
+    /// `changed` is called when a BGP session changes. The thread stops the speaker once both handles are dropped.
     pub fn start(
         options: &GatewayOptions,
         run_dir: &Path,

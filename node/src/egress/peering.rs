@@ -22,8 +22,8 @@ impl Peering {
         Peering { started: now, down_since: [None; 2] }
     }
 
-    /// Why no router learns the routes of a family. Only a Node that `hosts` such IPs is given time, because another
-    /// loses nothing by the fault, and must not be given any.
+    /// Why no router learns the routes of a family. Only a Node that already `hosts` such IPs gets a grace period. Any
+    /// other has no IP to lose, and must not be assigned one.
     pub fn fault(&mut self, family: Family, peers: &[BgpPeerStatus], hosts: bool, now: Instant) -> Option<String> {
         let is_up = peers.iter().any(|peer| peer.state == "Established" && family.pick(peer.ipv4, peer.ipv6));
         let down_since = &mut self.down_since[family.pick(0, 1)];

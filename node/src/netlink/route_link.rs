@@ -12,7 +12,7 @@ use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, Li
 use super::network::{Link, Network};
 use super::socket::Netlink;
 
-/// The other end of the agent's own pair. Its alias is the name of the route link, which goes when it is removed.
+/// The other end of the agent's own pair. Its alias is the name of the route link. Deleting it deletes both.
 pub const PEER: &str = "holdfast-peer";
 
 /// Makes sure that the link of this name exists, and returns its index. A link of another program is left as it is.

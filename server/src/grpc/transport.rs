@@ -19,7 +19,7 @@ use crate::threads::Threads;
 
 /// Calls in progress on one connection.
 const CALLS_PER_CONNECTION: u32 = 1_024;
-/// A silent connection is asked for a sign of life this often, and closed after as long again.
+/// The interval and the timeout of HTTP/2 keepalive pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// Why a server ended by itself.
