@@ -245,7 +245,7 @@ rejections:
   - reason: Malformed
     meaning: >-
       A field is invalid, or an [annotation](annotations.md) that has no safe fallback is. If it is an annotation, the
-      rest of the object still applies.
+      rest of the object still applies, except for an Egress's destinations and balance annotations.
     remedy: Fix it as the message says.
   - reason: TooLarge
     meaning: The object does not fit into one Raft log entry.
