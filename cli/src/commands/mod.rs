@@ -290,7 +290,7 @@ Examples:
   holdfast import shop/storage --apply
   holdfast import --range 10.88.0.0/16 --pool lan    the default Pod network")]
     Import(import::ImportArgs),
-    /// Print the CRDs: IPPool, ExternalIPPool, Egress, BGPPolicy and Reservation
+    /// Print the CRDs of pools, Egress, BGPPolicy and Reservation
     #[command(after_help = "Example:\n  holdfast crds | kubectl apply --server-side --field-manager=holdfast -f -")]
     Crds {
         /// Print only the CRDs of this API group

@@ -144,7 +144,7 @@ fn a_node_gets_only_its_own_passwords_and_nothing_while_the_secret_is_unknown() 
     assert_eq!(changes(&mut index), ["a one 10.1.0.2 [hunter]", "b two 10.2.0.2 [sesame]"]);
     assert!(condition(&status(&index, &one, None), "Authenticated").starts_with("True PasswordsSet"));
     let shown = status(&index, &two, None);
-    assert!(condition(&shown, "Authenticated").ends_with("keys: 10.0.0.2-65001"), "{shown}");
+    assert!(condition(&shown, "Authenticated").ends_with("keys 10.0.0.2-65001"), "{shown}");
     assert!(!shown.to_string().contains("sesame"));
 
     let long = "x".repeat(81);
