@@ -70,8 +70,7 @@ pub async fn known_pods_restart_with_the_gateway_alone(replicas: &mut Replicas) 
     replicas.cluster.apply(&[senders(), pod("unselected", "lan", &format!("node{node}"))]);
     outside.hears_from(NODES).await;
     let unselected = replicas.cluster.running("unselected").await.remove(0);
-    let of_node = format!("--selector=app=sender --field-selector=spec.nodeName=node{node}");
-    let selected = replicas.cluster.kube(&format!("get pods {of_node} --output=jsonpath={{.items[0].status.podIP}}"));
+    let selected = sender_on(&replicas.cluster, node).await;
     let listed = format!("grep -qaF {unselected} /var/lib/holdfast-agent/egress/checkpoint");
     let is_saved = async || (replicas.cluster.on(node, &listed).code == 0).then_some(());
     eventually_within(PATIENCE, PAUSE, "the checkpoint has the Pod", is_saved).await;
@@ -163,6 +162,18 @@ fn senders() -> Value {
     let template = json!({"metadata": pod["metadata"], "spec": pod["spec"]});
     let spec = json!({"replicas": NODES.len(), "selector": selector, "template": template});
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "sender"}, "spec": spec})
+}
+
+/// The IP of the sender on a Node. A Pod sends before the kubelet reports its IP, and an earlier case's sender may
+/// still be terminating.
+async fn sender_on(cluster: &Cluster, node: usize) -> String {
+    let list = format!("get pods --selector=app=sender --field-selector=spec.nodeName=node{node} --output=json");
+    eventually_within(PATIENCE, PAUSE, "the sender has an IP", async || {
+        let pods: Value = serde_json::from_str(&cluster.kube(&list)).expect("JSON");
+        let pod = pods["items"].as_array()?.iter().find(|pod| pod["metadata"]["deletionTimestamp"].is_null())?;
+        pod["status"]["podIP"].as_str().map(str::to_owned)
+    })
+    .await
 }
 
 /// Waits until the status names another Node than `former`, and the router finds the address on that Node.
