@@ -17,6 +17,8 @@ use crate::files::at;
 
 /// How long one replica may take. A leader answers within 2 s, even if it waits for something.
 pub const ANSWER: Duration = Duration::from_secs(3);
+/// What a TLS handshake may add to the time for connecting. Together they are one [`ANSWER`].
+const HANDSHAKE: Duration = Duration::from_secs(2);
 /// The most ends of one call.
 pub const DETACH_MAX: usize = 64;
 /// Longer than any pause between heartbeats. In a large cluster, pings would cost the leader as much as these do.
@@ -39,8 +41,9 @@ impl Replicas {
         self.token_file.as_ref().map(read).transpose()
     }
 
-    pub(crate) fn client(&self, token: Option<String>) -> io::Result<Arc<Client>> {
-        let access = Access { token, ping_after: Some(PING_AFTER), ..self.access.clone() };
+    pub(crate) fn client(&self, token: Option<String>, handshake: Duration) -> io::Result<Arc<Client>> {
+        let (ping_after, handshake_timeout) = (Some(PING_AFTER), Some(handshake));
+        let access = Access { token, ping_after, handshake_timeout, ..self.access.clone() };
         let client = Client::with_access(&self.endpoints, &access);
         let timeout = self.endpoints.iter().map(|_| ANSWER).sum();
         Ok(Arc::new(client.map_err(io::Error::other)?.with_timeout(timeout)))
@@ -93,7 +96,7 @@ pub struct Attached {
 impl Controller {
     pub fn new(replicas: Replicas, agent: v1::AgentId) -> io::Result<Controller> {
         let token = replicas.token()?;
-        let client = Mutex::new((token.clone(), replicas.client(token)?));
+        let client = Mutex::new((token.clone(), replicas.client(token, HANDSHAKE)?));
         Ok(Controller { replicas, agent, client, names: Mutex::default(), pause_ms: AtomicU32::new(0) })
     }
 
@@ -101,7 +104,7 @@ impl Controller {
     pub fn refresh(&self) -> io::Result<()> {
         let token = self.replicas.token()?;
         if self.lock().0 != token {
-            *self.lock() = (token.clone(), self.replicas.client(token)?);
+            *self.lock() = (token.clone(), self.replicas.client(token, HANDSHAKE)?);
         }
         let credentials = self.replicas.access.credentials.as_ref();
         credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))

@@ -18,6 +18,7 @@ mod history;
 mod logs;
 mod manifests;
 mod networks;
+mod overload;
 mod preflight;
 mod reference;
 mod roles;

@@ -4,12 +4,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 
 use super::error::ClientError;
 use crate::connection::{Connect, Connection};
 use crate::tls::Credentials;
+
+/// How long opening a connection may take by default.
+const CONNECT: Duration = Duration::from_secs(1);
 
 /// How a client connects and authenticates. The default is plaintext, which a replica accepts only if it runs without
 /// TLS.
@@ -23,6 +27,9 @@ pub struct Access {
     pub connect: Connect,
     /// How long opening a connection may take, 1 s by default.
     pub connect_timeout: Option<Duration>,
+    /// How much longer it may take if TCP has connected in time, and only the TLS handshake is slow. A client that
+    /// gives up on a busy replica wastes the replica's work, and adds another handshake to it.
+    pub handshake_timeout: Option<Duration>,
     /// How long a connection may be silent before it is pinged, 5 s by default.
     pub ping_after: Option<Duration>,
 }
@@ -40,14 +47,21 @@ impl Access {
         self.dialer().channel(endpoint)
     }
 
+    /// How long opening a connection may take, with its TLS handshake.
+    pub(super) fn open_timeout(&self) -> Duration {
+        let handshake = self.handshake_timeout.filter(|_| self.credentials.is_some());
+        self.connect_timeout.unwrap_or(CONNECT) + handshake.unwrap_or_default()
+    }
+
     /// Opens connections, with TLS if there are credentials.
     pub(super) fn dialer(&self) -> Connect {
         let Some(credentials) = self.credentials.clone() else { return self.connect.clone() };
         let below = self.connect.clone();
+        let tcp_timeout = self.handshake_timeout.map_or(Duration::MAX, |_| self.connect_timeout.unwrap_or(CONNECT));
         Connect::new(move |address| {
             let (credentials, below) = (credentials.clone(), below.clone());
             Box::pin(async move {
-                let stream = below.open(address.clone()).await?;
+                let stream = timeout(tcp_timeout, below.open(address.clone())).await??;
                 let stream = credentials.secure(stream, &address, None).await?;
                 Ok(Box::new(stream) as Box<dyn Connection>)
             })

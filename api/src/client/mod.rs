@@ -35,10 +35,10 @@ use crate::v1::ledger_client::LedgerClient;
 /// The request header that names the Raft cluster for which a call is meant. A replica of another one refuses the call.
 pub const CLUSTER_HEADER: &str = "holdfast-cluster";
 
-/// How long opening a connection may take by default.
-const CONNECT: Duration = Duration::from_secs(1);
 /// The pause between two rounds over all endpoints.
 const BACKOFF: Duration = Duration::from_millis(100);
+/// How often the pause of a background call doubles.
+const DOUBLINGS_MAX: usize = 4;
 /// The timeout per endpoint in the first round, so that a hanging replica costs little. Later rounds allow more.
 const FIRST_ROUND: Duration = Duration::from_secs(5);
 /// A silent connection is pinged after this time, and closed if no answer comes for as long again.
@@ -100,6 +100,8 @@ enum Repeat {
     Write,
     /// Applying the call twice is the same as applying it once. It is retried even if no endpoint can be connected to.
     Idempotent,
+    /// The same, with exponential backoff and jitter. Every Node makes the call, so thousands may be retrying at once.
+    Background,
 }
 
 impl Repeat {
@@ -109,8 +111,17 @@ impl Repeat {
         match self {
             // Whatever ends it early leaves its outcome unknown.
             Repeat::Write => left,
-            Repeat::Read | Repeat::Idempotent if round == 0 => share.min(FIRST_ROUND),
-            Repeat::Never | Repeat::Read | Repeat::Idempotent => share,
+            Repeat::Read | Repeat::Idempotent | Repeat::Background if round == 0 => share.min(FIRST_ROUND),
+            Repeat::Never | Repeat::Read | Repeat::Idempotent | Repeat::Background => share,
+        }
+    }
+
+    /// The pause after a round in which no endpoint has answered.
+    fn pause(self, round: usize) -> Duration {
+        if self == Repeat::Background {
+            (BACKOFF * (1 << round.min(DOUBLINGS_MAX))).mul_f64(rand::random_range(0.5..1.0))
+        } else {
+            BACKOFF
         }
     }
 }
@@ -271,11 +282,11 @@ impl Client {
         if !broke(status) {
             return attempt;
         }
-        let deadline = deadline.min(Instant::now() + self.access.connect_timeout.unwrap_or(CONNECT));
+        let deadline = deadline.min(Instant::now() + self.access.open_timeout());
         let diagnosis = diagnosis::diagnose(&self.access, endpoint.address.as_str());
         match (tokio::time::timeout_at(deadline.into(), diagnosis).await.ok().flatten(), attempt) {
             // The connection of the call may have been older than what is wrong now.
-            (Some(why), Attempt::Unknown(_)) if matches!(repeat, Repeat::Write | Repeat::Idempotent) => {
+            (Some(why), Attempt::Unknown(_)) if !matches!(repeat, Repeat::Never | Repeat::Read) => {
                 Attempt::Unknown(why)
             }
             (Some(why), _) => Attempt::Rejected(why),
@@ -297,7 +308,7 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let (mut maybe_done, mut tried) = (None, Vec::new());
         for round in 0.. {
-            let mut may_succeed = repeat == Repeat::Idempotent;
+            let mut may_succeed = matches!(repeat, Repeat::Idempotent | Repeat::Background);
             let first = self.preferred.load(Ordering::Relaxed);
             for step in 0..self.endpoints.len() {
                 let at = (first + step) % self.endpoints.len();
@@ -341,7 +352,7 @@ impl Client {
                     Attempt::Final(ClientError::FateUnknown { why }) | Attempt::Unknown(why) => {
                         match repeat {
                             Repeat::Write => return Err(ClientError::FateUnknown { why }),
-                            Repeat::Idempotent => maybe_done = Some(why.clone()),
+                            Repeat::Idempotent | Repeat::Background => maybe_done = Some(why.clone()),
                             Repeat::Never | Repeat::Read => {}
                         }
                         tried.push((endpoint.name.clone(), why));
@@ -350,10 +361,11 @@ impl Client {
                     attempt => tried.push((endpoint.name.clone(), attempt.why())),
                 }
             }
-            if !may_succeed || Instant::now() + BACKOFF >= deadline {
+            let pause = repeat.pause(round);
+            if !may_succeed || Instant::now() + pause >= deadline {
                 break;
             }
-            tokio::time::sleep(BACKOFF).await;
+            tokio::time::sleep(pause).await;
         }
         Err(match maybe_done {
             Some(why) => ClientError::FateUnknown { why },
@@ -421,7 +433,7 @@ calls! {
     /// Compares the rows of all members at one entry.
     compare(CompareRequest) -> CompareResponse, cluster, Never;
     /// Registers an agent and reports that it is alive.
-    heartbeat(HeartbeatRequest) -> HeartbeatResponse, agent, Idempotent;
+    heartbeat(HeartbeatRequest) -> HeartbeatResponse, agent, Background;
     /// Records an interface of a Pod's sandbox, and returns its addresses.
     attach(AttachRequest) -> AttachResponse, agent, Idempotent;
     /// Ends attachments.
@@ -475,7 +487,7 @@ fn connection(endpoint: &str, access: &Access) -> Result<Target, ClientError> {
     // TLS is below the channel, so its scheme is always http.
     let built = Endpoint::from_shared(format!("http://{address}")).map_err(|_| bad())?;
     let built = built
-        .connect_timeout(access.connect_timeout.unwrap_or(CONNECT))
+        .connect_timeout(access.open_timeout())
         .tcp_nodelay(true)
         .http2_keep_alive_interval(access.ping_after.unwrap_or(KEEP_ALIVE))
         .keep_alive_timeout(KEEP_ALIVE)

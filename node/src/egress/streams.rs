@@ -18,6 +18,8 @@ use crate::controller::Replicas;
 const REFUSED: Duration = Duration::from_secs(1);
 /// The longest pause of an agent that has no lease to keep.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// A stream has no other replica to try, so it waits for its TLS handshake as long as the replica does.
+const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The most reports that wait to be sent.
 const UNSENT_MAX: usize = 64;
 
@@ -76,7 +78,7 @@ fn backoff(failing_for: Duration) -> Duration {
 async fn open(replicas: &Replicas, agent: &AgentId, in_use: oneshot::Sender<()>) -> Result<Leader, Status> {
     let (requests, unsent) = mpsc::channel(UNSENT_MAX);
     drop(requests.try_send(SessionRequest { request: Some(Request::Hello(agent.clone())) }));
-    let mut responses = replicas.client(replicas.token()?)?.session(ReceiverStream::new(unsent)).await?;
+    let mut responses = replicas.client(replicas.token()?, HANDSHAKE)?.session(ReceiverStream::new(unsent)).await?;
     let Some(Response::Welcome(welcome)) = responses.message().await?.and_then(|it| it.response) else {
         return Err(Status::unavailable("the replica closed the stream"));
     };
