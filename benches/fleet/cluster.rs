@@ -93,7 +93,8 @@ impl Cluster {
         let api = ApiServer::start(shape, issuer.key_set())?;
         let replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig(&directory)?, &plan.options)?;
         let certificates = replicas.certificates.clone();
-        let first = Share { number: 0, nodes: shape.nodes, endpoints, tunnels, certificates, key: issuer.pkcs8 };
+        let Shape { nodes, gateways } = shape;
+        let first = Share { number: 0, nodes, gateways, endpoints, tunnels, certificates, key: issuer.pkcs8 };
         let agents = Agents::start(&directory, first)?;
         let mut cluster = Cluster { agents, replicas, api, plan, began };
         cluster.say(&format!("replicas: {}; agents: {}", cluster.replicas.pids(), cluster.agents.pids()));

@@ -33,11 +33,12 @@ pub const SHARE: &str = "HOLDFAST_BENCH_SHARE";
 /// The time between the starts of two agents. Each has to decode the whole topology.
 const ROLLOUT: Duration = Duration::from_millis(8);
 
-/// What one process runs: the Nodes whose number leaves its own as the remainder.
-#[derive(Deserialize, Serialize)]
+/// What one process runs: see [`Share::process_of`].
+#[derive(Clone, Deserialize, Serialize)]
 pub struct Share {
     pub number: usize,
     pub nodes: u32,
+    pub gateways: u32,
     pub endpoints: Vec<String>,
     /// The UDP address of each process.
     pub tunnels: Vec<String>,
@@ -45,6 +46,14 @@ pub struct Share {
     pub certificates: PathBuf,
     /// The key of the [`Issuer`].
     pub key: Vec<u8>,
+}
+
+impl Share {
+    /// The gateway Nodes have the first process to themselves. On real machines, too, their heartbeats do not queue
+    /// behind the work of idle agents.
+    fn process_of(&self, node: u32) -> usize {
+        if node < self.gateways { 0 } else { 1 + node as usize % (self.tunnels.len() - 1) }
+    }
 }
 
 #[derive(Deserialize, Serialize)]
@@ -121,6 +130,7 @@ impl fmt::Display for Summary {
 /// Stands in for the VXLAN tunnel between the agents.
 struct Tunnel {
     socket: UdpSocket,
+    share: Share,
     processes: Vec<SocketAddr>,
     /// The names of the Nodes without power, in all processes.
     off: Mutex<BTreeSet<String>>,
@@ -141,7 +151,7 @@ impl Tunnel {
             drop(own_inbox.send(PeerMessage { kind: Kind::Echo.into(), node: to.to_owned(), ..message.clone() }));
         } else if let Some(node) = node_number(to) {
             let datagram = [node.to_be_bytes().to_vec(), message.encode_to_vec()].concat();
-            drop(self.socket.send_to(&datagram, self.processes[node as usize % self.processes.len()]));
+            drop(self.socket.send_to(&datagram, self.processes[self.share.process_of(node)]));
         }
     }
 }
@@ -170,10 +180,10 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
     let socket = UdpSocket::bind(processes[share.number])?;
     socket.set_nonblocking(true)?;
     let incoming = tokio::net::UdpSocket::from_std(socket.try_clone()?)?;
-    let tunnel = Arc::new(Tunnel { socket, processes, off: Mutex::default() });
+    let tunnel = Arc::new(Tunnel { socket, share: share.clone(), processes, off: Mutex::default() });
     let issuer = Issuer::of(share.key.clone())?;
     let (mut handles, mut agents) = (BTreeMap::new(), JoinSet::new());
-    for node in (0..share.nodes).skip(share.number).step_by(share.tunnels.len()) {
+    for node in (0..share.nodes).filter(|node| share.process_of(*node) == share.number) {
         let run_dir = directory.join(node_name(node));
         std::fs::create_dir(&run_dir)?;
         std::fs::write(run_dir.join("token"), issuer.token(node)?)?;

@@ -53,7 +53,7 @@ struct Options {
     /// How many gateway Node failures to measure
     #[arg(long, default_value = "5", default_value_if("quick", "true", "1"))]
     losses: u32,
-    /// The most agents in one process. Each has up to six sockets
+    /// The most agents in one process, except that of the gateways. Each has up to six sockets
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(100..))]
     agents_per_process: u32,
     /// The timeout of each step, in seconds
@@ -83,8 +83,8 @@ impl Options {
         ensure!((fewest..=nodes).contains(&gateways), "--gateways: expected {fewest} to {nodes}, not {gateways}");
         Ok(Plan {
             shape: Shape { nodes, gateways },
-            // With two, the witnesses' messages cross processes in a small cluster too.
-            processes: nodes.div_ceil(self.agents_per_process).max(2),
+            // One is for the gateways.
+            processes: 1 + nodes.div_ceil(self.agents_per_process),
             options: self.serve.clone(),
             patience: Duration::from_secs(self.patience),
             // `status.selectedPods` lags by up to 5 s.

@@ -1,6 +1,7 @@
 //! Messages between agents. They go through the tunnel, so they need no extra port and double as a tunnel health check.
 
 use std::io;
+use std::time::Duration;
 
 use holdfast_api::v1::PeerMessage;
 use prost::Message;
@@ -24,6 +25,12 @@ impl Peers {
     #[expect(deprecated, reason = "its successor is unsafe, and `FrameSocket` owns one descriptor for all its life")]
     pub fn open() -> io::Result<Peers> {
         Ok(Peers::Tunnel(AsyncFd::with_interest(FrameSocket::open(tunnel::NAME)?, Interest::READABLE)?))
+    }
+
+    /// The time between two probes of each peer. Thousands of simulated agents share one machine, and would spend most
+    /// of it on probes, which the controller never sees.
+    pub fn probe_period(&self) -> Duration {
+        Duration::from_secs(if matches!(self, Peers::Tunnel(_)) { 1 } else { 10 })
     }
 
     /// Looks for the tunnel, which the data plane may have made since the last call.

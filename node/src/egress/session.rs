@@ -30,7 +30,6 @@ use super::state::State;
 use super::streams::Leader;
 use super::witness::Witness;
 
-const PROBE: Duration = Duration::from_secs(1);
 /// How long an agent that is to stop waits for the leader's farewell.
 const FAREWELL: Duration = Duration::from_secs(4);
 /// How much longer an idle agent waits for an answer. It has no lease to lose, and a new connection would only add a TLS
@@ -166,7 +165,7 @@ impl LeaderSession {
                 () = sleep_until(lapse.unwrap_or(heartbeat).into()), if lapse.is_some() => Ok(false),
                 order = order => order.map(|order| self.take(order)),
                 () = sleep_until(probe.into()) => {
-                    probe = Instant::now() + PROBE;
+                    probe = Instant::now() + self.peers.probe_period();
                     self.probe();
                     Ok(false)
                 }
