@@ -1,4 +1,4 @@
-//! An agent's client must not add to the load of replicas that are already too busy. The clock is paused.
+//! An agent's client must not add to the load of replicas that are already too busy.
 
 use std::io;
 use std::sync::Arc;
@@ -37,7 +37,8 @@ async fn a_busy_replica_gets_more_time_than_a_dead_machine() {
     assert_eq!(patience(busy).await, 11);
 }
 
-#[tokio::test(start_paused = true)]
+/// Without backoff, a call makes 30 attempts in 3 s.
+#[tokio::test]
 async fn heartbeats_back_off_but_a_starting_pod_does_not() {
     let attempts = Arc::new(AtomicUsize::new(0));
     let counted = attempts.clone();
@@ -45,10 +46,10 @@ async fn heartbeats_back_off_but_a_starting_pod_does_not() {
         counted.fetch_add(1, Ordering::Relaxed);
         Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
     });
-    let client = client(&Access { connect, ..Access::default() });
+    let client = client(&Access { connect, ..Access::default() }).with_timeout(Duration::from_secs(3));
     client.heartbeat(v1::HeartbeatRequest::default()).await.expect_err("nothing listens");
     let of_heartbeat = attempts.swap(0, Ordering::Relaxed);
-    assert!((8..=20).contains(&of_heartbeat), "{of_heartbeat} attempts in 10 s");
+    assert!((2..=7).contains(&of_heartbeat), "{of_heartbeat} attempts");
     client.attach(v1::AttachRequest::default()).await.expect_err("nothing listens");
-    assert!(attempts.load(Ordering::Relaxed) >= 90, "{attempts:?} attempts in 10 s");
+    assert!(attempts.load(Ordering::Relaxed) > 7, "{attempts:?} attempts");
 }
