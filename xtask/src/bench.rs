@@ -16,7 +16,7 @@ const WITH_SERVERS: [&str; 5] = ["gateway", "cluster", "bridge", "status_bytes",
 
 #[derive(Args)]
 pub struct Bench {
-    /// The benchmark's name in benches/Cargo.toml [default: fleet, gateway and cluster, which take about 35 minutes]
+    /// The benchmark's name in benches/Cargo.toml [default: fleet, gateway and cluster, which take about 45 minutes]
     name: Option<String>,
     /// Measure this holdfast binary instead
     #[arg(long, value_name = "FILE")]
