@@ -41,7 +41,7 @@ impl<T: Args + Into<Operation>> WithDryRun<T> {
 /// Where proposals go.
 pub enum Target {
     /// To the ledger.
-    Real(Client),
+    Real(Box<Client>),
     /// To a copy of it.
     Dry(Box<DryRun>),
 }
@@ -49,7 +49,7 @@ pub enum Target {
 impl Target {
     /// The ledger of this client's controller, or a copy.
     pub async fn new(client: Client, dry_run: bool) -> Result<Target, ClientError> {
-        Ok(if dry_run { Target::Dry(Box::new(client.dry_run().await?)) } else { Target::Real(client) })
+        Ok(if dry_run { Target::Dry(Box::new(client.dry_run().await?)) } else { Target::Real(Box::new(client)) })
     }
 
     /// See [`declare`].
