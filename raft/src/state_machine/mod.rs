@@ -217,6 +217,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// (`FollowingHandler::install_full_snapshot`). A replica that ends in between needs the file at its next start.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<SnapshotFile>) -> Result<(), StorageError> {
         let failed = |error: Error| StorageIOError::write_snapshot(Some(meta.signature()), &error);
+        tracing::info!(snapshot = meta.snapshot_id, "installing a snapshot");
         let (store, path, began) = (self.store.clone(), snapshot.path.clone(), Instant::now());
         let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
         let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;

@@ -51,9 +51,10 @@ async fn a_replica_that_was_away_for_long_catches_up_by_snapshot() {
     group.start(away);
     let statuses = group.assert_equal_digests().await;
     assert_eq!(statuses.len(), 3);
-    // It installed the snapshot as it arrived, or at the next start if it was killed before that.
+    // It installed the snapshot as it arrived, or at the next start if it was killed before that. Both lines are logged
+    // before the install, because a kill can come between its last write and a later line.
     let log = group.log(away);
-    assert!(log.contains("installed a snapshot") || log.contains("behind the newest snapshot"), "{log}");
+    assert!(log.contains("installing a snapshot") || log.contains("behind the newest snapshot"), "{log}");
     println!(
         "away for {} entries, of which the log kept {}: caught up by snapshot",
         statuses[0].last_log_index - gone_at,
