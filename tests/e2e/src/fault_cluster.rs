@@ -9,6 +9,7 @@ use std::time::Duration;
 use holdfast_api::v1::{CheckRequest, GetSettingsRequest, StatusRequest, StatusResponse};
 use holdfast_api::{Access, Client, ClientError};
 use holdfast_test_support::{Ran, SLOW_ELECTIONS, binary, command, eventually, run};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 /// The port of every replica. Each has a loopback address of its own, so that no outgoing connection takes the port of
 /// a replica that is down.
@@ -143,10 +144,14 @@ impl FaultCluster {
         }
     }
 
-    /// Sends a signal to a replica that runs.
-    pub fn signal(&self, number: usize, signal: rustix::process::Signal) {
-        let child = self.replicas[number].child.as_ref().expect("it runs");
-        rustix::process::kill_process(rustix::process::Pid::from_child(child), signal).expect("our own child");
+    /// Sends a signal to a replica that runs. For SIGSTOP, returns when all its threads have stopped.
+    pub fn signal(&self, number: usize, signal: Signal) {
+        let pid = Pid::from_child(self.replicas[number].child.as_ref().expect("it runs"));
+        kill_process(pid, signal).expect("our own child");
+        if signal == Signal::STOP {
+            let stopped_or_ended = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(pid), stopped_or_ended).expect("our own child");
+        }
     }
 
     /// The process id of a replica that runs.

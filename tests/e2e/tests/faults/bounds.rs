@@ -62,6 +62,8 @@ async fn commands_beyond_the_queue_are_refused_at_once() {
 
 const SIZE: u64 = 160 << 20;
 const WATERMARK: u64 = 64 << 20;
+/// The size of a disk reserve. A replica removes it when less than half of that is free.
+const RESERVE: u64 = 4 << 20;
 
 /// Repeats a command until it is refused, and returns the error.
 async fn refused(client: &Client, action: impl Fn() -> Action) -> ClientError {
@@ -117,8 +119,11 @@ async fn full_disks_refuse_grants_first_and_stop_no_replica() {
     // that votes can still be written.
     (0..3).for_each(|number| disks[number].leave(WATERMARK / 4 - 1));
     eventually("nothing is taken at all", async || client.propose(propose([release("e")])).await.err()).await;
-    (0..3).for_each(|number| disks[number].leave(0));
+    // The last release may not be flushed yet, and a write that fails is fatal. So leave a little, and take it away once
+    // the reserves are gone.
+    (0..3).for_each(|number| disks[number].leave(RESERVE / 4));
     eventually("each removes its disk reserve", async || (!(0..3).any(reserve)).then_some(())).await;
+    (0..3).for_each(|number| disks[number].leave(RESERVE));
     let backup = client.snapshot(SnapshotRequest {}).await;
     assert!(matches!(&backup, Err(ClientError::Refused { why }) if why.contains("no disk space")), "{backup:?}");
     let leader = group.leader().await;

@@ -10,6 +10,8 @@ use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_test_support::eventually;
 use holdfast_test_support::requests::{grant, named, only, propose, put_pool, release};
 
+use crate::cluster_version::until_raised;
+
 /// Declares a pool whose freed addresses cool down for this long.
 fn cooling_pool(name: &str, cidr: &str, cool_down: &str) -> Action {
     let Action::PutPool(put) = put_pool(name, cidr) else { unreachable!("it is a pool") };
@@ -119,7 +121,8 @@ async fn times_are_true_after_a_long_downtime() {
     for action in [cooling_pool("long", "10.1.0.0/24", "30d"), grant("then", "long", None), release("then")] {
         client.propose_repeatedly(propose([action])).await.expect("a group that is formed");
     }
-    group.quiescent().await;
+    // Two replicas cannot raise the cluster version, and version 1 catches up by one log entry for each hour.
+    until_raised(&group).await;
     (0..3).for_each(|number| group.kill(number));
     clock.set("+0");
     let since = jiff::Timestamp::now();

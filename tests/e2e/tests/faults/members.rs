@@ -179,6 +179,7 @@ async fn a_member_keeps_its_data_at_another_address() {
     let (name, former) = (format!("r{moved}"), group.status(moved).await.expect("it runs").id);
     let address = group.replicas[3].address.clone();
     let taken = group.replicas[(moved + 1) % 3].address.clone();
+    group.quiescent().await;
     group.kill(moved);
     group.replicas[moved].address.clone_from(&address);
     group.replicas[moved].listen.clone_from(&address);

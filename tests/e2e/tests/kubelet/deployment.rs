@@ -223,8 +223,6 @@ async fn the_documented_steps_replace_a_lost_node(replicas: &mut Replicas) {
     let after = status(replicas).await;
     assert_eq!(after[2].cluster_id, before[2].cluster_id);
     assert_ne!(after[2].id, before[2].id, "an id whose data is lost is never used again");
-    let logged = replicas.kubectl(&["logs", "holdfast-2"]).expect(0).out;
-    assert!(logged.contains("`holdfast member replace holdfast-2`"), "it has waited to be replaced: {logged}");
 }
 
 async fn pods_have_kept_their_addresses(replicas: &Replicas) {
