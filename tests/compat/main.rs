@@ -21,6 +21,11 @@ mod paths_of_9f02e8c {
     include!("releases/9f02e8c/paths.rs");
 }
 
+#[allow(unused_imports, reason = "that they resolve is the test")]
+mod paths_of_727ea03 {
+    include!("releases/727ea03/paths.rs");
+}
+
 use std::path::{Path, PathBuf};
 
 const FIRST_FORMAT: &str = "19a7e00";
