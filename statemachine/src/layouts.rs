@@ -74,7 +74,7 @@ layouts! {
     #[cfg(not(feature = "next-rules"))]
     PoolUse: 1;
     #[cfg(feature = "next-rules")]
-    PoolUse: 3, formerly 1 as PoolUse1;
+    PoolUse: 4, formerly 1 as PoolUse1;
     RetiredRow: 1;
     GrantRow: 1;
     CoolingRow: 1;
@@ -99,7 +99,7 @@ layouts! {
     EgressSpread: 2;
 }
 
-/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 3.
+/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 4.
 #[cfg(feature = "next-rules")]
 #[derive(Serialize, serde::Deserialize)]
 struct PoolUse1 {

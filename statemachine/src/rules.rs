@@ -17,12 +17,22 @@ use crate::entry::{Action, Command};
 use crate::outcome::Rejection;
 
 /// The highest cluster version that this build supports.
-pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 3 } else { 2 };
+pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 4 } else { 3 };
 
-/// With cluster version 3, a named owner's address comes from the last of the pools that it names, instead of the
+/// With cluster version 4, a named owner's address comes from the last of the pools that it names, instead of the
 /// first.
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
+    in_force >= 4
+}
+
+/// From cluster version 3 on, only a Pod's own attachment takes the place of its record as a lost Pod: R19.14.
+pub fn loses_unattached_pods(in_force: Rules) -> bool {
+    in_force >= 3
+}
+
+/// From cluster version 3 on, the agent and the attachments of a Node outlast its deletion: R21.24.
+pub fn keeps_agents_of_deleted_nodes(in_force: Rules) -> bool {
     in_force >= 3
 }
 
@@ -137,7 +147,7 @@ impl Action {
             Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress", 2),
             Action::Decline(_) => ("Decline", 2),
             #[cfg(feature = "next-rules")]
-            Action::Remark(_) => ("Remark", 3),
+            Action::Remark(_) => ("Remark", 4),
         }
     }
 }

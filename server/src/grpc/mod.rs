@@ -106,7 +106,8 @@ async fn serve_node(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let peers = node.peer_service();
-    let agents = AgentServer::new(AgentService::new(node.clone(), kubernetes.clone()));
+    let agents = AgentService::new(node.clone(), kubernetes.clone());
+    let (housekeeping, agents) = (agents.housekeeping(), AgentServer::new(agents));
     let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
     let threads = gateway.iter().flatten().next().map(|_| Threads::start("gateway", 1)).transpose()?;
     let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
@@ -118,6 +119,7 @@ async fn serve_node(
         tokio::select! {
             () = shutdown => {}
             () = leading => {}
+            () = housekeeping => {}
         }
     };
     serve_replica(node, kubernetes, security, more, listener, shutdown).await

@@ -43,10 +43,11 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R21.5
+    /// R21.5, R21.24
     pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Result<Outcome, Rejection> {
         self.agent(&delete.node, &delete.boot)?;
-        if self.tables().attachments_on(&delete.node).next().is_none() {
+        let tables = self.tables();
+        if !tables.nodes().contains_key(&delete.node) || tables.attachments_on(&delete.node).next().is_none() {
             self.remove_agent(&delete.node);
         }
         Ok(Outcome::default())
@@ -66,10 +67,9 @@ impl Ledger {
         row.ok_or_else(|| Rejection::NoAgent { node: node.clone() })
     }
 
-    /// Whether attachments say what runs on a Node, or on every Node if it is not known which: R19.13.
+    /// Whether a Node has an agent, or every Node if it is not known which: R19.13.
     pub(super) fn has_agent(&self, node: Option<&Name>) -> bool {
-        let agents = self.tables().agents();
-        // Only declared Nodes have agents.
-        node.map_or(agents.len() == self.tables().nodes().len(), |node| agents.contains_key(node))
+        let (agents, nodes) = (self.tables().agents(), self.tables().nodes());
+        node.map_or_else(|| nodes.keys().all(|node| agents.contains_key(node)), |node| agents.contains_key(node))
     }
 }

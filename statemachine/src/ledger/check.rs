@@ -136,10 +136,13 @@ impl Ledger {
         (wanted || !ends).then_some(Violation { invariant: "ordinals of a previous StatefulSet expire", what })
     }
 
-    /// R21.3, R21.5
+    /// R21.3, R21.5, R21.24
     fn check_agent(&self, node: &Name) -> Option<Violation> {
         let row = self.tables().agents().get(node)?;
-        let in_service = self.tables().nodes().get(node).is_some_and(|row| row.kubelet != Kubelet::OutOfService);
+        let in_service = match self.tables().nodes().get(node) {
+            Some(row) => row.kubelet != Kubelet::OutOfService,
+            None => crate::rules::keeps_agents_of_deleted_nodes(self.tables().clock().rules),
+        };
         let what = format!("machine {} as Node {node}", row.machine);
         (!in_service).then_some(Violation { invariant: "only a declared Node in service has an agent", what })
     }

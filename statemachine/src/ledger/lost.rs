@@ -11,14 +11,15 @@ use crate::holder::PodRef;
 use crate::mode::Mode;
 use crate::outcome::{Outcome, Rejection};
 use crate::row::{CoolingRow, LostPod, LostRow, NodeRow};
+use crate::{Name, rules};
 
 impl Ledger {
-    /// R19.1, R19.3, R19.12, R19.13
+    /// R19.1, R19.3, R19.12 to R19.14
     pub(super) fn lose_pod(&mut self, command: &LosePod) -> Result<Outcome, Rejection> {
         if command.node.as_ref().is_some_and(|node| node.is_empty() || node.len() > 253) {
             return Err(malformed("node", command.node.as_deref().unwrap_or_default(), "1 to 253 bytes"));
         }
-        if self.mode() == Mode::Antrea || self.has_agent(command.node.as_ref()) {
+        if self.mode() == Mode::Antrea || self.relies_on_agents(command.node.as_ref()) {
             return Ok(Outcome::default());
         }
         let LosePod { namespace, name, uid, node, grace } = command.clone();
@@ -29,6 +30,9 @@ impl Ledger {
         addresses.extend(self.granted_to_pod(&namespace, &name, &uid));
         addresses.sort_unstable();
         addresses.dedup();
+        if rules::loses_unattached_pods(self.now.rules) {
+            addresses.retain(|address| self.attachments_of(*address).all(|(_, row)| row.pod.uid != uid));
+        }
         let pod = PodRef { namespace, name, uid, container_id: None, interface: None };
         let lost = LostPod { pod, node, grace, since, until };
         if self.derived().lost.end_of(self.tables(), &lost) > since {
@@ -37,6 +41,16 @@ impl Ledger {
             }
         }
         Ok(Outcome::default())
+    }
+
+    /// Whether a Pod without attachments counts as ended: R19.13, R19.14.
+    fn relies_on_agents(&self, node: Option<&Name>) -> bool {
+        if rules::loses_unattached_pods(self.now.rules) {
+            // A Pod whose deletion no leader saw has usually had its CNI DEL, if the agents serve IPAM at all.
+            node.is_none() && !self.tables().attachments().is_empty() && self.has_agent(None)
+        } else {
+            self.has_agent(node)
+        }
     }
 
     /// R19.2, R19.5

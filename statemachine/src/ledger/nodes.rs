@@ -14,7 +14,7 @@ use crate::row::{NodeAddresses, NodeRow, PlacementRow};
 use crate::scheduler::Decision;
 use crate::settings::Policy;
 use crate::stamp::Stamp;
-use crate::{Millis, Name};
+use crate::{Millis, Name, rules};
 
 /// Most moves of one rebalancing.
 const MAX_MOVES: u32 = 256;
@@ -77,13 +77,13 @@ impl Ledger {
             self.node_causes.insert(put.name.clone(), self.now.cause.clone());
             self.put(put.name.clone(), row);
         }
-        if put.kubelet == Kubelet::OutOfService || old.is_some_and(|old| old.uid != put.uid) {
+        if put.kubelet == Kubelet::OutOfService || old.is_none_or(|old| old.uid != put.uid) {
             self.remove_agent(&put.name);
         }
         Ok(outcome)
     }
 
-    /// R11.40
+    /// R11.40, R21.24
     pub(super) fn delete_node(&mut self, source: &Source, delete: &DeleteNode) -> Result<Outcome, Rejection> {
         let Some(row) = self.tables().nodes().get(&delete.name) else { return Ok(not_held(None, None)) };
         same_source("Node", &delete.name, &row.source, source)?;
@@ -94,7 +94,10 @@ impl Ledger {
         self.node_causes.insert(delete.name.clone(), self.now.cause.clone());
         self.remove::<NodeRow>(&delete.name);
         self.remove::<NodeAddresses>(&delete.name);
-        self.remove_agent(&delete.name);
+        let has_attachments = self.tables().attachments_on(&delete.name).next().is_some();
+        if !(has_attachments && rules::keeps_agents_of_deleted_nodes(self.now.rules)) {
+            self.remove_agent(&delete.name);
+        }
         Ok(Outcome::default())
     }
 

@@ -102,6 +102,8 @@ fn rows_go_together(rows: &Rows) -> Held {
             (Key::Agent(node), _) => {
                 let declared = rows.get(&Key::Node(node.clone()));
                 let in_service = matches!(declared, Some(Row::Node(row)) if row.kubelet != Kubelet::OutOfService);
+                let may_outlast = matches!(rows.get(&Key::Clock(())), Some(Row::Clock(clock)) if clock.rules >= 3);
+                let in_service = in_service || (declared.is_none() && may_outlast);
                 prop_assert!(in_service, "Node {node} has an agent, and is {declared:?}");
             }
             (Key::Attachment(id), Row::Attachment(row)) => {

@@ -189,7 +189,7 @@ fn action() -> BoxedStrategy<Action> {
         1 => mode().prop_map(|mode| Action::Adopt(Adopt::Begin { mode })),
         4 => held(),
         2 => Just(Action::Adopt(Adopt::End)),
-        1 => (0..4_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
+        1 => (0..5_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
         4 => lose_pod(),
         4 => of_agent(),
         1 => put_sessions(),
@@ -512,7 +512,7 @@ fn put_settings() -> BoxedStrategy<Action> {
     let max_replicas = option::weighted(0.2, select(&[0, 2, 4, 10_000][..]));
     let unready_share = option::weighted(0.3, select(&[1, 50, 55, 75, 100, 101][..]));
     let entry_changes = option::weighted(0.5, select(&[1, 2, 3, 5, 8, 20, 200, 200, 0][..]));
-    let rules_hold = option::weighted(0.2, 0..4_u32);
+    let rules_hold = option::weighted(0.2, 0..5_u32);
     let lost_pod_age = option::weighted(0.1, select(&[0, 3_000, 60_000_000, u64::MAX][..]));
     let bounds = (max_replicas, unready_share, entry_changes, rules_hold, lost_pod_age);
     (policy, default_capacity, bounds, any::<bool>())

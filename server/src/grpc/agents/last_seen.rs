@@ -1,4 +1,4 @@
-//! The time of each agent's last heartbeat, to detect cloned machines.
+//! The time of each agent's last heartbeat, to detect cloned machines and the end of deleted Nodes.
 //!
 //! To the ledger, a machine with a copy of a Node's disk looks like that Node after a reboot. Only the original's
 //! heartbeats distinguish them.
@@ -33,6 +33,13 @@ struct Term {
     last: HashMap<Name, (Name, Instant)>,
 }
 
+impl Term {
+    fn current(known: &mut Option<Term>, number: u64, now: Instant) -> &mut Term {
+        known.take_if(|term| term.number != number);
+        known.get_or_insert_with(|| Term { number, began: now, last: HashMap::new() })
+    }
+}
+
 impl LastSeen {
     /// Whether a Node's agent has sent a heartbeat in this term.
     pub fn knows(&self, number: u64, node: &Name) -> bool {
@@ -46,6 +53,13 @@ impl LastSeen {
         term.as_ref().is_none_or(|term| term.number != number || now.saturating_duration_since(term.began) < silence)
     }
 
+    /// Whether a Node's agent has sent no heartbeat for this long, within this term.
+    pub fn is_silent(&self, number: u64, node: &Name, silence: Duration, now: Instant) -> bool {
+        let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let term = Term::current(&mut term, number, now);
+        now.saturating_duration_since(term.last.get(node).map_or(term.began, |(_, at)| *at)) >= silence
+    }
+
     /// Notes a heartbeat. Returns `false` instead if another agent of the Node may live. `is_recorded` says whether the
     /// Node's recorded agent has this boot, and is `None` if the Node has none.
     pub fn hear(
@@ -57,8 +71,7 @@ impl LastSeen {
         now: Instant,
     ) -> bool {
         let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        term.take_if(|term| term.number != number);
-        let term = term.get_or_insert_with(|| Term { number, began: now, last: HashMap::new() });
+        let term = Term::current(&mut term, number, now);
         if is_recorded != Some(true) {
             let is_recent = |at: Instant| now.saturating_duration_since(at) < silence;
             // Only before the map would grow, so that a heartbeat costs the same in a cluster of any size.

@@ -1,6 +1,7 @@
 //! The `Agent` gRPC service, for node agents. Only the leader serves it, because only the leader watches Pods.
 
 mod conflicts;
+mod deleted_nodes;
 mod last_seen;
 mod messages;
 
@@ -35,7 +36,7 @@ const DETACH_MAX: usize = 64;
 pub struct AgentService {
     node: Node,
     kubernetes: Option<Kubernetes>,
-    heard: LastSeen,
+    heard: Arc<LastSeen>,
 }
 
 /// A call of an agent that may speak for its Node, to the leader.
@@ -118,7 +119,12 @@ pub fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), S
 
 impl AgentService {
     pub fn new(node: Node, kubernetes: Option<Kubernetes>) -> AgentService {
-        AgentService { node, kubernetes, heard: LastSeen::default() }
+        AgentService { node, kubernetes, heard: Arc::default() }
+    }
+
+    /// The work that the service needs beside its calls. It never ends.
+    pub fn housekeeping(&self) -> impl Future<Output = ()> + use<> {
+        deleted_nodes::remove_silent_agents(self.node.clone(), self.heard.clone())
     }
 
     fn admit<T>(&self, request: &Request<T>, agent: Option<&v1::AgentId>) -> Result<Call, Status> {

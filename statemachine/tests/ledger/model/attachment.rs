@@ -88,7 +88,7 @@ impl Model {
     /// R21.5
     pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Verdict {
         self.check_agent(&delete.node, &delete.boot)?;
-        if self.count_attachments(&delete.node) == 0 {
+        if self.count_attachments(&delete.node) == 0 || !self.nodes.contains_key(&delete.node) {
             self.remove_agent(&delete.node);
         }
         Ok(Outcome::default())

@@ -11,7 +11,7 @@ use super::outcome::malformed;
 use super::{Model, Verdict};
 
 impl Model {
-    /// R19.1 to R19.5, R19.12, R19.13
+    /// R19.1 to R19.5, R19.12 to R19.14
     pub(super) fn lose_pod(&mut self, command: &LosePod) -> Verdict {
         if command.node.as_ref().is_some_and(Name::is_empty) {
             return Err(malformed("node"));
@@ -30,7 +30,8 @@ impl Model {
             Some(node) => self.agents.contains_key(node),
             None => self.nodes.keys().all(|node| self.agents.contains_key(node)),
         };
-        if self.mode() == Mode::Antrea || has_agent || self.end_of(&lost) <= since {
+        let is_exempt = has_agent && (self.clock.rules < 3 || (command.node.is_none() && !self.attachments.is_empty()));
+        if self.mode() == Mode::Antrea || is_exempt || self.end_of(&lost) <= since {
             return Ok(Outcome::default());
         }
         let mut addresses = self.held_by_pod(&command.namespace, &command.name);
@@ -38,6 +39,11 @@ impl Model {
         addresses.retain(|address| is_own(&self.grants[address].holder));
         for (id, ordinal) in self.all_bound_where(|bound| bound.pod.uid == command.uid) {
             addresses.extend(Family::ALL.into_iter().filter_map(|family| self.pod_uses(&id, ordinal, family)));
+        }
+        if self.clock.rules >= 3 {
+            let own = self.attachments.values().filter(|row| row.pod.uid == command.uid);
+            let attached: Vec<IpAddr> = own.flat_map(|row| &row.addresses).map(|it| it.address).collect();
+            addresses.retain(|address| !attached.contains(address));
         }
         addresses.sort_unstable();
         for address in addresses {

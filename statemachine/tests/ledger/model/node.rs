@@ -51,13 +51,13 @@ impl Model {
         }
         self.nodes.insert(put.name.clone(), row);
         self.emit(Event::Put(ObjectId::Node(put.name.clone())));
-        if put.kubelet == Kubelet::OutOfService || old.is_some_and(|row| row.uid != put.uid) {
+        if put.kubelet == Kubelet::OutOfService || old.is_none_or(|row| row.uid != put.uid) {
             self.remove_agent(&put.name);
         }
         Ok(outcome)
     }
 
-    /// R11.40, R21.5
+    /// R11.40, R21.5, R21.24
     pub(super) fn delete_node(&mut self, source: &Source, delete: &DeleteNode) -> Verdict {
         let Some(row) = self.nodes.get(&delete.name) else { return Ok(not_held(None)) };
         if row.source != *source {
@@ -69,7 +69,9 @@ impl Model {
         self.nodes.remove(&delete.name);
         self.node_addresses.remove(&delete.name);
         self.emit(Event::Deleted(ObjectId::Node(delete.name.clone())));
-        self.remove_agent(&delete.name);
+        if self.clock.rules < 3 || self.attachments.keys().all(|id| id.node != delete.name) {
+            self.remove_agent(&delete.name);
+        }
         Ok(Outcome::default())
     }
 

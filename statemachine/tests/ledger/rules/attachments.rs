@@ -6,7 +6,8 @@ use holdfast_statemachine::command::{DeleteNode, Fence, Gone, Kubelet, ObjectId,
 use holdfast_statemachine::{Action, Event, Key, Ledger, Rejection, Row, Source};
 
 use crate::fixture::{
-    Fixture, attach, detach, ip, ip_pool, on_both, on_interface, pod_of, pool, put_agent, put_node, set, spec,
+    Fixture, attach, detach, ip, ip_pool, on_both, on_interface, pod_of, pool, put_agent, put_node, raise_rules, set,
+    spec,
 };
 use crate::machine::Machine;
 
@@ -16,6 +17,8 @@ on_both!(
     a_pod_has_a_limited_number_of_addresses,
     attachments_end_with_their_agent,
     a_new_agent_takes_over_what_has_not_ended,
+    the_agent_of_a_deleted_node_stays_until_it_is_deleted,
+    only_its_own_attachment_keeps_a_pod_from_being_lost,
     malformed_commands_of_agents,
     adoption_and_mode_antrea_refuse_attach,
     an_attach_again_changes_nothing,
@@ -160,6 +163,41 @@ fn attachments_end_with_their_agent<M: Machine>() {
             fixture.after(0);
             assert_eq!(all.each_ref().map(|sandbox| fixture.is_attached(sandbox)), left);
         }
+    }
+}
+
+/// R21.24
+fn the_agent_of_a_deleted_node_stays_until_it_is_deleted<M: Machine>() {
+    for end in [delete_agent("b1"), Action::PutNode(put_node("a"))] {
+        let mut fixture = fixture::<M>();
+        fixture.act(raise_rules(3));
+        fixture.attach(&bound());
+        for name in ["a", "b"] {
+            fixture.act(Action::DeleteNode(DeleteNode { name: name.into(), uid: "u".into() }));
+        }
+        fixture = fixture.rebuilt();
+        fixture.after(3_600_000);
+        assert!(fixture.is_attached(&bound()) && fixture.row(&Key::Agent("b".into())).is_none());
+        fixture.act(end);
+        fixture.after(0);
+        assert!(!fixture.is_attached(&bound()));
+    }
+}
+
+/// R19.13, R19.14
+fn only_its_own_attachment_keeps_a_pod_from_being_lost<M: Machine>() {
+    for (version, attached, node, is_recorded) in [
+        (2, None, Some("a"), false),
+        (3, None, Some("a"), true),
+        (3, None, None, true),
+        (3, Some(single()), Some("a"), true),
+        (3, Some(single()), None, false),
+        (3, Some(bound()), Some("a"), false),
+    ] {
+        let mut fixture = fixture::<M>();
+        fixture.act(raise_rules(version));
+        fixture.entry(attached.iter().cloned().map(Action::Attach).collect());
+        assert_eq!(fixture.lose("s", 0, "u1", node).changed, is_recorded, "{version}, {attached:?}, {node:?}");
     }
 }
 

@@ -143,15 +143,16 @@ pub fn sandboxes(batch: usize) -> BoxedStrategy<Vec<Step>> {
         2 => (0..4_u32, pools()).prop_map(|(replicas, pools)| vec![scale(replicas, pools)]),
         4 => vec(prop_oneof![of_agent(), put_pool(), grant_pod(), action()], 1..3),
     ];
-    (pools(), any::<bool>(), any::<bool>(), vec((after(), episode), 3..10))
-        .prop_map(move |(pools, has_cool_down, strict, episodes)| {
+    (1..=3_u32, pools(), any::<bool>(), any::<bool>(), vec((after(), episode), 3..10))
+        .prop_map(move |(version, pools, has_cool_down, strict, episodes)| {
             let four = pool(ip_pool("a"), "10.0.0.1/24", &["10.0.0.10-10.0.0.17"]);
             let six = pool(ip_pool("c"), "fd00::1/64", &["fd00::10-fd00::17"]);
             let (cool_down, strict) = if has_cool_down { (1_000, strict) } else { (0, false) };
             let declared =
                 [four, six].map(|put| Action::PutPool(PutPool { uid: name("u1"), cool_down, strict, ..put }));
             let nodes = NODES.iter().copied().flat_map(node_with_agent);
-            let begin = declared.into_iter().chain(nodes).chain([scale(2, pools)]).map(|action| (0, action));
+            let begin = [raise_rules(version)].into_iter().chain(declared).chain(nodes).chain([scale(2, pools)]);
+            let begin = begin.map(|action| (0, action));
             let then = episodes
                 .into_iter()
                 .flat_map(|(after, actions)| std::iter::once(after).chain(std::iter::repeat(0)).zip(actions));

@@ -8,6 +8,7 @@ use holdfast_e2e::case;
 use holdfast_e2e::cluster::runtime::{
     GROUP, METRICS, PODS, Runtime, answer, kill, ready_agent, start_agent, start_replica,
 };
+use holdfast_e2e::cluster::workloads::node;
 use holdfast_e2e::lan::Case;
 use holdfast_test_support::{binary, command, eventually, http_get, run, seed};
 use rand::rngs::StdRng;
@@ -22,6 +23,7 @@ pub const CASES: &[Case<Runtime>] = &[
     case!(async a_runtime_with_an_old_version_and_no_uid_is_served),
     case!(async a_sandbox_outlives_the_journal_and_ends_with_its_namespace),
     case!(async kills_at_random_points),
+    case!(async the_attachments_of_a_deleted_node_last_until_its_agent_is_silent),
     case!(mode_antrea_refuses_the_plugin),
 ];
 
@@ -39,6 +41,22 @@ async fn a_late_del_takes_nothing_from_the_new_sandbox(runtime: &Runtime) {
     assert_refused(answer(runtime.call("ADD", 1, "taken", "IP=10.88.100.5;")), "is held by Pod default/pod-0");
     assert_refused(answer(runtime.call("ADD", 0, "stale", "K8S_POD_UID=other;")), "does not have the UID other");
     runtime.del(0, "new");
+}
+
+async fn the_attachments_of_a_deleted_node_last_until_its_agent_is_silent(runtime: &mut Runtime) {
+    let address = runtime.add(0, "stays").expect("the pool has room");
+    runtime.cluster.kube("delete node driven");
+    let lists_node = || run(command().args(["node", "list", "--endpoints", GROUP])).expect(0).out.contains("driven");
+    eventually("the ledger has deleted the Node", async || (!lists_node()).then_some(())).await;
+    // An agent counts as silent after 10 s.
+    tokio::time::sleep(Duration::from_secs(12)).await;
+    runtime.settles_at(&[("stays", &address)]).await;
+    runtime.kill_agent();
+    runtime.settles_at(&[]).await;
+    runtime.cluster.apply(&[node("driven")]);
+    runtime.del(0, "stays");
+    runtime.agent = ready_agent(&binary(), runtime.files.path());
+    runtime.settles_at(&[]).await;
 }
 
 async fn the_network_and_annotations_choose_the_address(runtime: &mut Runtime) {

@@ -1,0 +1,38 @@
+//! Removes the agent of a deleted Node once it is silent, which ends that Node's attachments (R21.24).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_raft::Node;
+use holdfast_statemachine::attachment::DeleteAgent;
+use holdfast_statemachine::{Action, Command, Ledger, Source};
+use tracing::{info, warn};
+
+use super::last_seen::{self, LastSeen};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs until it is dropped, and does nothing on a follower.
+pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Some(term) = node.leads_now() else { continue };
+        let (agents, silence) = node.read(|it| (of_deleted_nodes(it), last_seen::silence(it.tables().agents().len())));
+        for agent in agents.into_iter().filter(|it| last_seen.is_silent(term, &it.node, silence, Instant::now())) {
+            let name = agent.node.clone();
+            let command =
+                Command { source: Source::Kubernetes, only_in_term: Some(term), action: Action::DeleteAgent(agent) };
+            match node.propose_here(vec![command], Instant::now() + PROPOSAL_TIMEOUT).await {
+                Ok(_) => info!(node = %name, "the agent of a deleted Node is silent; ending its attachments"),
+                Err(error) => warn!(node = %name, %error, "failed to remove the agent of a deleted Node; retrying"),
+            }
+        }
+    }
+}
+
+fn of_deleted_nodes(ledger: &Ledger) -> Vec<DeleteAgent> {
+    let tables = ledger.tables();
+    let agents = tables.agents().iter().filter(|(node, _)| !tables.nodes().contains_key(*node));
+    agents.map(|(node, row)| DeleteAgent { node: node.clone(), boot: row.boot.clone() }).collect()
+}
