@@ -49,7 +49,9 @@ impl Plan<'_> {
         let bridged = self.local_pods().filter(|(address, pod)| pod.is_selected() && self.is_bridged(*address));
         let is_routed = |pool: &&Pool| pool.addresses.iter().any(|it| self.route_link(*it, pool, settings).is_some());
         let routed_pools: Vec<_> = self.orders.named_pools.iter().filter(is_routed).map(|it| it.name.clone()).collect();
-        let is_on_lan = |pool: &&Pool| pool.addresses.iter().all(|it| !is_on_no_lan(self.network, *it, None));
+        let is_on_uplink =
+            |it: &IpAddr| self.network.lan_of(*it).is_some_and(|own| self.uplinks.contains_key(&own.link));
+        let is_on_lan = |pool: &&Pool| pool.addresses.iter().all(is_on_uplink);
         let lan_pools = self.orders.named_pools.iter().filter(is_on_lan).map(|it| it.name.clone()).collect();
         let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty()).then(|| KEEP.to_owned());
         v1::NodeHealth {
@@ -72,8 +74,7 @@ impl Plan<'_> {
     /// that the interface is on that network.
     pub fn gateways_to_probe(&self) -> BTreeSet<(IpAddr, String)> {
         let probed = self.orders.named_pools.iter().filter_map(|pool| {
-            let gateway =
-                pool.gateway.filter(|it| !self.network.theirs().any(|own| own.network.contains(&it.addr())))?;
+            let gateway = pool.gateway.filter(|it| self.network.lan_of(it.addr()).is_none())?;
             let link = link_for(self.network, self.options, *pool.addresses.first()?, Some(gateway)).ok()?;
             Some((gateway.addr(), self.network.links.get(&link)?.name.clone()))
         });

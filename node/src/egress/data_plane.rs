@@ -25,6 +25,7 @@ use super::connections::Swept;
 use super::desired_state::DesiredState;
 use super::failpoints::Failpoints;
 use super::gateways::Gateways;
+use super::holds::Holds;
 use super::options::GatewayOptions;
 use super::plan::Plan;
 use super::routing::Routing;
@@ -32,6 +33,7 @@ use super::ruleset::{self, INET};
 use super::standing::{OrderId, Reporter, Standing};
 use super::state::State;
 use super::{hand_over, tables};
+use crate::netlink::bridge_ports;
 use crate::netlink::ip::Mac;
 use crate::netlink::network::Network;
 use crate::netlink::nft::{self, Present, TableId};
@@ -84,6 +86,7 @@ pub struct DataPlane {
     claims: Claims,
     gateways: Gateways,
     swept: Swept,
+    holds: Holds,
     dead_links: BTreeSet<u32>,
 }
 
@@ -124,6 +127,7 @@ impl DataPlane {
             claims,
             gateways: Gateways::default(),
             swept: Swept::inherited(&ruleset::inherited(&tables)),
+            holds: Holds::default(),
             dead_links: BTreeSet::new(),
         })
     }
@@ -200,12 +204,23 @@ impl DataPlane {
         let mut orders = std::mem::take(&mut self.orders);
         let result = self.release(&orders).and_then(|()| {
             self.follow_lease(&mut orders)?;
-            self.network = Network::read(&self.route)?;
+            self.read_network(&orders)?;
             if orders.has_routes { self.realise(&mut orders) } else { self.keep_inherited() }
         });
         orders.hand_overs.clear();
         self.orders = orders;
         result
+    }
+
+    fn read_network(&mut self, orders: &DesiredState) -> io::Result<()> {
+        let mut network = Network::read(&self.route)?;
+        let nodes = orders.nodes.values().flatten().copied().collect();
+        network.outward_veths = bridge_ports::outward_veths(&self.route, &network, &nodes)?;
+        // A bridge forgets what it has learnt when a port loses carrier.
+        let is_port = |link: &&u32| network.links.get(link).is_some_and(|it| it.master.is_some());
+        network.outward_veths.extend(self.network.outward_veths.iter().filter(is_port));
+        self.network = network;
+        Ok(())
     }
 
     /// Releases what is no longer assigned, and reports that at once, because another Node waits for it.
@@ -323,6 +338,9 @@ impl DataPlane {
             self.reporter.note_plan(&self.node, &plan, self.taken);
         }
         self.is_settled = !has_leftovers;
+        if plan.orders.awaits_pods {
+            self.holds.renew(&self.netfilter, |source| plan.pods.contains_key(&source), Instant::now())?;
+        }
         self.gateways.set(plan.gateways_to_probe());
         let has_strict_firewalld = nft::has_reverse_path_filter(&self.netfilter, FIREWALLD)?;
         let (silent_gateways, advertising) =

@@ -14,6 +14,7 @@
 //! | `plan` | decides how each Pod's traffic is handled |
 //! | `checks` | finds Node settings that would break Egress traffic |
 //! | `ruleset`, `tables` | program the plan into nftables |
+//! | `holds` | keeps unknown sources on hold while a selected Pod starts |
 //! | `connections`, `hand_over` | reconcile conntrack, and transfer its entries between Nodes |
 //! | `cold_start` | starts Pods from a checkpoint after a reboot without a leader |
 //! | `standing` | holds the status that the data plane reports |
@@ -37,6 +38,7 @@ mod failpoints;
 mod fence;
 mod gateways;
 mod hand_over;
+mod holds;
 mod lifetimes;
 mod options;
 mod peering;

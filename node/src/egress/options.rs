@@ -40,7 +40,7 @@ pub struct GatewayOptions {
     pub hook_priority: i32,
 }
 
-/// A way that a packet takes. Each has a mark, and all but `DIRECT` have a routing table.
+/// A way that a packet takes. Each has a mark, and all but `DIRECT` and `BRIDGED` have a routing table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteClass(pub u32);
 
@@ -49,7 +49,9 @@ impl RouteClass {
     pub const TUNNEL: RouteClass = RouteClass(0);
     /// Out of the cluster, by the Node's own routes. Its mark is the neutral one, which no routing rule has.
     pub const DIRECT: RouteClass = RouteClass(1);
-    /// The first for the gateway of a pool. An agent of an earlier release may have left its routes here.
+    /// The same for a packet that a bridge may forward, so that the bridge's table can recognise it.
+    pub const BRIDGED: RouteClass = RouteClass(2);
+    /// The first for the gateway of a pool.
     const FIRST_SPARE: RouteClass = RouteClass(3);
 }
 

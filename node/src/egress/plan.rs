@@ -16,6 +16,9 @@ use crate::netlink::ranges::Ranges;
 /// Link-local, multicast and broadcast destinations.
 const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "ff00::/8"];
 
+/// The names of some links, by their index.
+pub type Links<'a> = BTreeMap<u32, &'a str>;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Bypass,
@@ -102,7 +105,9 @@ pub struct Plan<'a> {
     pub internal: Networks,
     /// The LANs that bridged Pods reach directly.
     pub lans: Vec<IpNet>,
-    pub uplinks: Vec<String>,
+    pub uplinks: Links<'a>,
+    /// The outward ports of the uplinks that are bridges.
+    pub ports: Links<'a>,
 }
 
 impl<'a> Plan<'a> {
@@ -121,16 +126,23 @@ impl<'a> Plan<'a> {
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
         let shown = network.theirs().filter(|it| own.contains(&it.network.addr())).map(|it| it.link);
         let uplinks = uplinks(network, &internal, shown.chain(exits.values().map(|exit| exit.link)));
-        let is_bridge = |link| uplinks.contains(link) && network.links[link].kind == "bridge";
+        let is_bridge = |link: &u32| uplinks.contains(link) && network.links[link].kind == "bridge";
         let lans = network.main_routes.iter().filter(|it| it.gateway.is_none() && is_bridge(&it.link));
         let lans: Vec<_> = lans.map(|route| route.destination).collect();
-        let uplinks = uplinks.iter().map(|link| network.links[link].name.clone()).collect();
-        Plan { options, orders, network, exits, pods, internal, lans, uplinks }
+        let ports = uplinks.iter().filter(|link| is_bridge(link)).flat_map(|link| network.outward_ports(*link));
+        let ports = ports.map(|(index, port)| (index, port.name.as_str())).collect();
+        let uplinks = uplinks.iter().map(|link| (*link, network.links[link].name.as_str())).collect();
+        Plan { options, orders, network, exits, pods, internal, lans, uplinks, ports }
     }
 
     /// The link of this index, if it is an uplink and a bridge.
     pub fn bridge_at(&self, index: u32) -> Option<&'a Link> {
-        self.network.links.get(&index).filter(|it| it.kind == "bridge" && self.uplinks.contains(&it.name))
+        self.network.links.get(&index).filter(|it| it.kind == "bridge" && self.uplinks.contains_key(&index))
+    }
+
+    /// The uplinks that are bridges.
+    pub fn bridges(&self) -> impl Iterator<Item = &'a Link> {
+        self.uplinks.keys().filter_map(|link| self.bridge_at(*link))
     }
 
     /// Whether this is a Pod of this Node that the Node only bridges to its LAN.

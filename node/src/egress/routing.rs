@@ -93,7 +93,7 @@ fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders
 
 /// Whether an address of a pool is routed, if the Node advertises addresses.
 pub fn is_on_no_lan(network: &Network, address: IpAddr, gateway: Option<IpNet>) -> bool {
-    gateway.is_none() && !network.theirs().any(|it| it.network.contains(&address))
+    gateway.is_none() && network.lan_of(address).is_none()
 }
 
 /// The link that an address of a pool belongs on, unless it is routed.
@@ -103,7 +103,7 @@ pub fn link_for(
     address: IpAddr,
     gateway: Option<IpNet>,
 ) -> Result<u32, String> {
-    match (network.theirs().find(|it| it.network.contains(&address)), &options.interface) {
+    match (network.lan_of(address), &options.interface) {
         (Some(near), _) => Ok(near.link),
         (None, Some(name)) => network.link_named(name).ok_or(format!("interface {name} does not exist")),
         (None, None) => gateway.and_then(|it| network.route_to(it.addr())).map(|route| route.link).ok_or(format!(

@@ -24,9 +24,8 @@ pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &Clai
     if checks.is_empty() {
         transaction.declare(&fence::closed());
     }
-    let fenced = plan.fenced();
-    transaction.update(&fence::checks(&fenced, &plan.uplinks), &checks);
-    fence::arp::update(&mut transaction, netlink, &fenced, &plan.uplinks)?;
+    transaction.update(&plan.fence_checks(), &checks);
+    fence::arp::update(&mut transaction, netlink, &plan.fenced(), &plan.uplinks)?;
     let inet = Present::read(netlink, INET)?;
     let known: BTreeSet<_> = inet.addresses("pods").map(|(pod, _)| pod).collect();
     let new_pods = || plan.local_pods().map(|(pod, _)| pod).filter(|pod| !known.contains(pod));

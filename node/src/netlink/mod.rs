@@ -11,6 +11,7 @@
 //! | `tickle` | TCP tickle ACKs |
 //! | `next_hops` | the links and gateways of a route |
 //! | `network` | the current links, addresses and routes |
+//! | `bridge_ports` | the ports by which a bridge leads to other machines |
 //! | `routing` | the agent's own addresses, routes and rules |
 //! | `tunnel` | the VXLAN link |
 //! | `route_link` | the link for addresses that are advertised as routes |
@@ -18,6 +19,7 @@
 //! | `frames` | frames of the agent's own protocol |
 //! | `monitor` | netlink change notifications |
 
+pub mod bridge_ports;
 pub mod conntrack;
 pub mod frames;
 pub mod ip;

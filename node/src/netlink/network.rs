@@ -1,6 +1,6 @@
 //! The Node's current links, addresses and routes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
@@ -66,6 +66,8 @@ pub struct Network {
     pub addresses: Vec<Address>,
     pub main_routes: Vec<Route>,
     pub our_routes: Vec<Route>,
+    /// The veth ports of bridges that are known to lead to other machines. [`Network::read`] finds none.
+    pub outward_veths: BTreeSet<u32>,
 }
 
 impl Network {
@@ -76,7 +78,7 @@ impl Network {
         let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), |it| route(it, &hops))?;
         let (main_routes, our_routes) =
             routes.into_iter().flatten().partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
-        Ok(Network { links, addresses, main_routes, our_routes })
+        Ok(Network { links, addresses, main_routes, our_routes, outward_veths: BTreeSet::new() })
     }
 
     /// The links alone, by their index.
@@ -93,6 +95,23 @@ impl Network {
         let is_up = |link: &Link| link.flags.contains(LinkFlags::LowerUp);
         let ports = self.links.values().filter(|it| it.master == Some(index) && !matches!(&*it.kind, "veth" | "tun"));
         self.links.get(&index).is_some_and(is_up) && (ports.clone().next().is_none() || ports.clone().any(is_up))
+    }
+
+    /// The ports of a bridge that do not lead to Pods.
+    pub fn outward_ports(&self, bridge: u32) -> impl Iterator<Item = (u32, &Link)> {
+        let ports = self.links.iter().filter(move |(_, it)| it.master == Some(bridge)).map(|(index, it)| (*index, it));
+        ports.filter(|(index, it)| it.kind != "veth" || self.outward_veths.contains(index))
+    }
+
+    /// The Node's own address whose subnet has this one. A bridge that only has containers or VMs, such as `docker0`,
+    /// is no LAN.
+    pub fn lan_of(&self, address: IpAddr) -> Option<&Address> {
+        let is_local_bridge = |link: u32| {
+            self.links.get(&link).is_some_and(|it| it.kind == "bridge")
+                && self.outward_ports(link).all(|(_, port)| port.kind == "tun")
+                && self.main_routes.iter().all(|route| route.link != link || route.gateway.is_none())
+        };
+        self.theirs().find(|it| it.network.contains(&address) && !is_local_bridge(it.link))
     }
 
     /// The global addresses that the agent has put on links.

@@ -3,6 +3,7 @@
 //! Linux answers ARP for any of its addresses on any link. The lease is checked only on uplinks, so no other link may
 //! answer for an Egress IP, including one that appears while no agent runs.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::OnceLock;
 
@@ -10,6 +11,7 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 use netlink_packet_netfilter::nftables::InetHookNumber;
 use tracing::warn;
 
+use super::rules::is_hooked;
 use crate::netlink::ip::Networks;
 use crate::netlink::nft::{Field, Hook, Present, Rule, Table, TableId, Transaction};
 use crate::netlink::socket::Netlink;
@@ -23,7 +25,7 @@ pub fn update(
     transaction: &mut Transaction,
     netlink: &Netlink,
     fenced: &Networks,
-    uplinks: &[String],
+    uplinks: &BTreeMap<u32, &str>,
 ) -> io::Result<()> {
     let present = Present::read(netlink, TABLE)?;
     if !present.is_empty() || is_supported(netlink) {
@@ -32,11 +34,11 @@ pub fn update(
     Ok(())
 }
 
-fn table(fenced: &Networks, uplinks: &[String]) -> Table {
+fn table(fenced: &Networks, uplinks: &BTreeMap<u32, &str>) -> Table {
     let mut table = Table::new(TABLE);
     table.networks("fenced", fenced);
     let reply = Rule::arp().is(Field::Network(6, 2), ARPOP_REPLY).within(Field::Network(14, 4), "fenced");
-    let checked = uplinks.iter().map(|uplink| Rule::any().oifname(uplink).accept());
+    let checked = is_hooked(uplinks).map(Rule::accept);
     table.chain("replies", Some(Hook::Filter(NF_ARP_OUT, 0)), checked.chain([reply.discard()]));
     table
 }
@@ -45,7 +47,7 @@ fn is_supported(netlink: &Netlink) -> bool {
     static IS_SUPPORTED: OnceLock<bool> = OnceLock::new();
     *IS_SUPPORTED.get_or_init(|| {
         let mut trial = Transaction::begin();
-        trial.declare(&table(&Networks::default(), &[]));
+        trial.declare(&table(&Networks::default(), &BTreeMap::new()));
         trial.remove_table(TABLE);
         let why = "without CONFIG_NF_TABLES_ARP, a second interface on the LAN is not fenced unless it has an address";
         trial.commit(netlink).inspect_err(|error| warn!(%error, "{why}")).is_ok()

@@ -104,6 +104,12 @@ impl Leases {
         Ok(self.granted == [slot])
     }
 
+    /// Asks the kernel whether a slot has both a grant and a running timer.
+    pub fn is_valid(&mut self) -> io::Result<bool> {
+        let armed = self.read()?;
+        Ok(self.granted.iter().any(|slot| armed.contains_key(slot)))
+    }
+
     /// The timers may be gone, because the rules were written again.
     pub fn forget_armings(&mut self) -> io::Result<()> {
         self.armings.clear();

@@ -21,7 +21,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 #[cfg(test)]
 pub use self::rules::grants;
-pub use self::rules::{Epochs, Lengths, TABLE, checks, closed, is_of_grants};
+pub use self::rules::{Epochs, Lengths, TABLE, checks, closed, is_hooked, is_of_grants};
 pub use self::writer::Written;
 
 use self::leases::Leases;
@@ -78,6 +78,11 @@ impl Fence {
 
     pub fn lease_end(&self) -> Option<Instant> {
         self.leases.end().filter(|_| !self.is_inherited())
+    }
+
+    /// Whether the kernel has a valid lease now.
+    pub fn is_leased(&mut self) -> bool {
+        !self.is_inherited() && self.leases.is_valid().unwrap_or(false)
     }
 
     pub fn lengths(&self) -> Option<Lengths> {

@@ -115,8 +115,19 @@ pub fn grants(carried: &Epochs, lengths: Lengths, secret: &Secret) -> Table {
     table
 }
 
-/// What is looked at. The data plane writes this part.
-pub fn checks(fenced: &Networks, uplinks: &[String]) -> Table {
+/// For each of these links, a match of the packets that will pass its hook. Some kernels attach a hook to the link and
+/// others to its name, so a link that was recreated or renamed must not match.
+pub fn is_hooked(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = Rule> {
+    links.iter().map(|(index, name)| Rule::any().oif(*index).oifname(name))
+}
+
+/// What is looked at. The data plane writes this part. `held` has the IPs that this Node may translate to.
+pub fn checks(
+    fenced: &Networks,
+    held: impl IntoIterator<Item = IpAddr>,
+    uplinks: &BTreeMap<u32, &str>,
+    ports: &BTreeMap<u32, &str>,
+) -> Table {
     let advertisement = Rule::ip(Family::V6).is(Field::Network(6, 1), [58]).is(Field::Network(40, 1), [136]);
     // A frame speaks for an address as its source, as the sender in ARP, or as the target of a neighbour advertisement.
     let claims = [
@@ -139,8 +150,17 @@ pub fn checks(fenced: &Networks, uplinks: &[String]) -> Table {
     table.networks("fenced", fenced);
     table.chain("fence", None, by_source.chain(foreign).chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))));
     table.chain("if-leased", None, [Rule::any().jump("lease"), Rule::any().counter().discard()]);
-    for uplink in uplinks {
-        table.chain(&format!("uplink-{uplink}"), Some(Hook::Egress(uplink.clone())), [Rule::any().goto("fence")]);
+    let hook = |link: &str| Some(Hook::Egress(link.to_owned()));
+    for uplink in uplinks.values() {
+        table.chain(&format!("uplink-{uplink}"), hook(uplink), [Rule::any().goto("fence")]);
+    }
+    if !ports.is_empty() {
+        table.set("held", held);
+    }
+    // A bridge also forwards the frames of other Nodes' egress IPs.
+    for port in ports.values() {
+        let own = Family::BOTH.map(|family| Rule::ip(family).within(Field::Source, "held").goto("fence"));
+        table.chain(&format!("port-{port}"), hook(port), own);
     }
     table
 }

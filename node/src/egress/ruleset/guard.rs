@@ -8,7 +8,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, Local
 use super::{INET, KNOWN, NEW, ORIGINAL, SELECTED, SYN, TCP_FLAGS, both};
 use crate::egress::plan::Plan;
 use crate::netlink::conntrack::TCP;
-use crate::netlink::ip::{Family, Networks};
+use crate::netlink::ip::Family;
 use crate::netlink::nft::Field::{self, Destination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 use crate::netlink::tunnel;
@@ -42,14 +42,6 @@ impl Plan<'_> {
         let mut allowed = vec![icmp(Family::V4, 8)];
         allowed.extend([128, 135, 136].map(|kind| icmp(Family::V6, kind)));
         table.chain("inbound", None, allowed.into_iter().map(Rule::accept).chain([Rule::any().discard()]));
-
-        // The lease is checked on uplinks, so by other links the Node answers from an Egress address only to Pods.
-        let cluster: Networks = self.orders.networks.iter().chain(&self.options.except).copied().collect();
-        table.networks("cluster", &cluster);
-        let answers = both(|rule| rule.within(Source, "held").outside(Destination, "cluster").goto("by-uplink"));
-        table.chain("outbound", Some(Hook::Filter(LocalOut, 0)), answers);
-        let links = self.uplinks.iter().map(String::as_str).chain(["lo"]).map(|it| Rule::any().oifname(it).accept());
-        table.chain("by-uplink", None, links.chain([Rule::any().goto("stray")]));
 
         // Only Nodes may send into the tunnel, and not their Pods, which a masquerade would make look like them.
         // Its packets stay tracked, although that is slower, because host firewalls allow ports in the state NEW.

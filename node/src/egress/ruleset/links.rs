@@ -1,10 +1,11 @@
 //! The layer 2 tables, for the tunnel and for Linux bridges with a LAN uplink.
 
-use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
+use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PreRouting};
 use netlink_packet_netfilter::nftables::MetaKey;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
 use super::{BRIDGE, Claimed, TUNNEL, both};
+use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::frames::ETHER_TYPE;
 use crate::netlink::ip::Mac;
@@ -47,7 +48,7 @@ impl Plan<'_> {
     /// The `deselected` traffic is still handed over, so that its connections can be reset.
     pub fn bridge(&self, deselected: &Claimed) -> Option<Table> {
         let network = self.network;
-        network.links.keys().find_map(|link| self.bridge_at(*link))?;
+        self.bridges().next()?;
         let mut table = Table::new(BRIDGE);
         self.exempt_sets(&mut table);
         table.chain(LEFT_ALONE, None, []);
@@ -82,6 +83,19 @@ impl Plan<'_> {
         self.unknown_sources(&mut table, |rule| rule);
         table.chain("unknown", None, [Rule::any().counter().discard()]);
         table.chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
+        self.close_other_ports(&mut table);
         Some(table)
+    }
+
+    /// A packet that `br_netfilter` forwards gets its SNAT after the last bridge hook, and never passes the bridge's own
+    /// egress hook. So it may only take a port that has the fence, or go to a Pod of this Node.
+    fn close_other_ports(&self, table: &mut Table) {
+        table.chain("ports", Some(Hook::Filter(Forward, -300)), self.leaving_marks().map(|rule| rule.goto("by-port")));
+        let mut rules: Vec<_> = fence::is_hooked(&self.ports).collect();
+        rules.extend(both(|rule| rule.within(Destination, "named")));
+        // Without `br_netfilter`, nothing keeps another program's mark from looking like ours.
+        rules.extend(both(|rule| rule.outside(Source, "named")));
+        table.chain("by-port", None, rules.into_iter().map(Rule::accept).chain([Rule::any().goto("stray")]));
+        table.chain("stray", None, [Rule::any().counter().discard()]);
     }
 }

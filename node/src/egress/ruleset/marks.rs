@@ -1,4 +1,5 @@
-//! Saves and restores the packet mark (fwmark). Only policy routing sees the agent's mark; no verdict depends on one.
+//! Saves and restores the packet mark (fwmark). The agent's mark is for policy routing, and for the check of a bridge's
+//! ports.
 //!
 //! Other programs use the same bits, and a packet has no other spare field. Their value is therefore saved under the
 //! conntrack ID, and restored after routing.
@@ -63,10 +64,15 @@ impl Plan<'_> {
     /// A match for each mark that the agent sets. The neutral one is first, so that no mark is saved twice.
     fn reserved(&self) -> impl Iterator<Item = Rule> {
         let neutral = self.options.mark(RouteClass::DIRECT);
-        let ways: BTreeSet<_> =
-            self.exits.values().map(|exit| exit.way).filter(|it| *it > RouteClass::DIRECT).collect();
-        let others = ways.into_iter().map(|way| Rule::any().has_mark(self.options.mark_mask, self.options.mark(way)));
         // The tunnel's mark is the neutral one with the mask's lowest bit, so one rule matches both.
-        [Rule::any().has_mark(neutral, neutral)].into_iter().chain(others)
+        [Rule::any().has_mark(neutral, neutral)].into_iter().chain(self.leaving_marks())
+    }
+
+    /// A match for each mark that says that a packet is about to get an egress IP as its source.
+    pub(super) fn leaving_marks(&self) -> impl Iterator<Item = Rule> {
+        let bridged = self.bridges().map(|_| RouteClass::BRIDGED);
+        let ways: BTreeSet<_> = self.exits.values().map(|exit| exit.way).chain(bridged).collect();
+        let marked = ways.into_iter().filter(|way| *way > RouteClass::DIRECT);
+        marked.map(|way| Rule::any().has_mark(self.options.mark_mask, self.options.mark(way)))
     }
 }

@@ -25,7 +25,8 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use self::dispatch::LEFT_ALONE;
 pub use self::guard::resetting;
-pub use self::unknown::{PASSED, seen};
+pub use self::unknown::{HOLD, ON_HOLD, PASSED, SEEN, held, seen};
+use super::fence;
 use super::plan::Plan;
 use crate::netlink::conntrack::UDP;
 use crate::netlink::ip::Family;
@@ -97,6 +98,11 @@ impl Plan<'_> {
         self.snat(&mut table);
         self.guard(&mut table);
         table
+    }
+
+    /// The data plane's part of the fence.
+    pub fn fence_checks(&self) -> Table {
+        fence::checks(&self.fenced(), self.held(), &self.uplinks, &self.ports)
     }
 
     /// The sets of the exempt destinations: those of all Pods, and those of bridged ones.

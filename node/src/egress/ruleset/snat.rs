@@ -11,9 +11,10 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
 use super::{REPLY, VERIFIED, both};
+use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, Verdict};
 use crate::netlink::conntrack::{TCP, UDP};
-use crate::netlink::ip::Family;
+use crate::netlink::ip::{Family, Networks};
 use crate::netlink::nft::Field::{self, Destination, Initiator, Source, Translated};
 use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
@@ -76,6 +77,13 @@ impl Plan<'_> {
         let to_guest = |rule| is_reply(rule).within(Translated, "carried").within(Destination, "remote");
         let mut rules = vec![Rule::any().oifname(tunnel::NAME).accept(), self.vxlan(Rule::any()).accept()];
         rules.extend(both(|rule| to_guest(rule).goto("stray")));
+        // The lease is checked on uplinks. By other links only Pods get packets from an egress IP, whether those are the
+        // Node's own, ICMP errors of a translated connection, or masqueraded by another program.
+        let cluster: Networks = self.orders.networks.iter().chain(&self.options.except).copied().collect();
+        table.networks("cluster", &cluster);
+        rules.extend(both(|rule| rule.within(Source, "held").outside(Destination, "cluster").jump("by-uplink")));
+        let links = fence::is_hooked(&self.uplinks).chain([Rule::any().oifname("lo")]);
+        table.chain("by-uplink", None, links.map(Rule::back).chain([Rule::any().goto("stray")]));
         rules.push(is_reply(Rule::any()).accept());
         rules.extend(both(|rule| rule.iifname(tunnel::NAME).within(Initiator, "remote").goto("leaving")));
         for pod in [Initiator, Source] {
@@ -84,7 +92,7 @@ impl Plan<'_> {
         table.chain("verify", Some(Hook::Filter(PostRouting, 110)), rules);
         table.chain("from-local", None, [Rule::any().jump("exempt"), Rule::any().goto("leaving")]);
         let mut rules = both(|rule| rule.outside(Source, "carried").goto("stray")).to_vec();
-        rules.extend(self.uplinks.iter().map(|uplink| Rule::any().oifname(uplink).accept()));
+        rules.extend(fence::is_hooked(&self.uplinks).map(Rule::accept));
         table.chain("leaving", None, rules.into_iter().chain([Rule::any().goto("stray")]));
     }
 }

@@ -3,7 +3,7 @@
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
-use super::{NEW, REPLY, SELECTED, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
+use super::{DNAT, NEW, REPLY, SELECTED, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::conntrack::TCP;
@@ -70,10 +70,9 @@ impl Plan<'_> {
 
     /// Rules that accept what comes from other machines, and so from no unknown Pod of this Node.
     fn passing_through(&self) -> Vec<Rule> {
-        let bridges: Vec<_> = self.network.links.keys().filter_map(|link| self.bridge_at(*link)).collect();
         let mut rules = Vec::new();
-        for uplink in &self.uplinks {
-            if bridges.iter().any(|bridge| bridge.name == *uplink) {
+        for (index, uplink) in &self.uplinks {
+            if self.bridge_at(*index).is_some() {
                 // The packets of this Node's own Pods come in by such an uplink, too.
                 rules.extend(both(|rule| rule.iifname(uplink).within(Destination, "lans").accept()));
                 rules.extend(both(|rule| rule.iifname(uplink).within(Source, "nodes").accept()));
@@ -85,6 +84,9 @@ impl Plan<'_> {
     }
 
     fn exit_chains(&self, table: &mut Table) {
+        if self.bridges().next().is_some() {
+            table.chain("may-be-bridged", None, self.route_by(RouteClass::BRIDGED));
+        }
         for (address, exit) in &self.exits {
             // Without a connection there is no NAT.
             let mut rules = vec![Rule::any().has_any_of(Field::State, UNTRACKED).discard()];
@@ -96,6 +98,14 @@ impl Plan<'_> {
                 rules.push(Rule::any().exceeds(rate, u32::try_from(more).unwrap_or(u32::MAX)).discard());
             }
             rules.extend(self.route_by(exit.way));
+            for bridge in self.bridges().filter(|_| exit.way == RouteClass::DIRECT) {
+                // br_netfilter bridges a packet whose route after DNAT leads back to its bridge. And only the packets
+                // of `bridged` Pods are handed to the Node's routing in the first place.
+                let from_bridge = |rule: Rule| rule.iifname(&bridge.name);
+                rules.push(from_bridge(Rule::any()).has_any_of(Field::Status, DNAT).jump("may-be-bridged"));
+                let unrouted = from_bridge(Rule::ip(Family::of(*address))).outside(Source, "bridged");
+                rules.push(unrouted.has_none_of(Field::Status, DNAT).jump("may-be-bridged"));
+            }
             rules.push(syn(Rule::any().counter()).goto("clamp"));
             table.chain(&chain_of(*address), None, rules);
         }

@@ -1,6 +1,6 @@
 //! The Node `here`, in a cluster with the Node `there`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -43,7 +43,10 @@ impl Node {
 
     /// Its Pods are hosts of the LAN.
     pub fn bridged() -> Node {
-        Node::with_uplink("pods", "bridge")
+        let mut node = Node::with_uplink("pods", "bridge");
+        node.port(10, "eth0", "", UPLINK);
+        node.port(11, "veth1", "veth", UPLINK);
+        node
     }
 
     fn with_uplink(name: &str, kind: &str) -> Node {
@@ -77,6 +80,7 @@ impl Node {
             addresses: Vec::new(),
             main_routes: vec![default],
             our_routes: Vec::new(),
+            outward_veths: BTreeSet::new(),
         };
         let mut node = Node { options, desired, network, exits: BTreeMap::new() };
         node.link(UPLINK, name, kind, &["10.88.1.1/16", "fd88::1:1/64"]);
@@ -111,6 +115,11 @@ impl Node {
                 link: index,
             });
         }
+    }
+
+    pub fn port(&mut self, index: u32, name: &str, kind: &str, bridge: u32) {
+        self.link(index, name, kind, &[]);
+        self.network.links.entry(index).and_modify(|link| link.master = Some(bridge));
     }
 
     /// Lets traffic leave from an address. Epoch 0 is that of a static Egress IP.

@@ -119,7 +119,7 @@ fn every_link_that_leads_out_of_the_node_is_an_uplink() {
         let mut node = Node::routed();
         node.link(9, "other", kind, addresses);
         let expected = if is_uplink { &["eth0", "other"][..] } else { &["eth0"] };
-        assert_eq!(node.plan().uplinks, expected, "{kind:?} with {addresses:?}");
+        assert_eq!(Vec::from_iter(node.plan().uplinks.into_values()), expected, "{kind:?} with {addresses:?}");
     }
 }
 
@@ -152,5 +152,18 @@ fn only_a_local_pod_on_the_uplink_is_bridged() {
     ] {
         node.pod(address, on, None);
         assert_eq!(node.plan().is_bridged(ip(address)), is_bridged, "{address}");
+    }
+}
+
+#[test]
+fn a_bridge_is_a_lan_only_with_an_outward_port() {
+    for (kind, is_learnt, is_lan) in
+        [("", false, true), ("veth", true, true), ("veth", false, false), ("tun", false, false)]
+    {
+        let mut node = Node::routed();
+        node.link(7, "docker0", "bridge", &["172.17.0.1/16"]);
+        node.port(8, "port", kind, 7);
+        node.network.outward_veths.extend(is_learnt.then_some(8));
+        assert_eq!(node.network.lan_of(ip("172.17.200.10")).is_some(), is_lan, "{kind:?}");
     }
 }

@@ -11,7 +11,7 @@ use crate::netlink::nft::Table;
 #[track_caller]
 fn assert_golden(name: &str, node: &Node) {
     let plan = node.plan();
-    let tables = [plan.inet(Some(1450)), plan.tunnel(), fence::checks(&plan.fenced(), &plan.uplinks)];
+    let tables = [plan.inet(Some(1450)), plan.tunnel(), plan.fence_checks()];
     assert_listing(name, tables.into_iter().chain(plan.bridge(&BTreeMap::new())));
 }
 
@@ -52,7 +52,9 @@ fn golden_rules_of_a_node_with_routed_pods() {
 fn golden_rules_of_a_node_with_bridged_pods_that_drops_unknown_ones() {
     let mut node = Node::bridged();
     node.options.drops_unknown_pods = true;
+    node.host("10.88.200.1", 1);
     node.pod("10.88.1.2", "here", None);
+    node.pod("10.88.1.4", "here", Some(("10.88.200.1", "here")));
     node.pod("10.88.1.5", "here", Some(("10.88.200.2", "there")));
     node.pod("10.88.1.6", "here", Some(("10.88.200.2", "there")));
     node.destinations("10.88.1.6", &["203.0.113.0/24"], None);

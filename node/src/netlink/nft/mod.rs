@@ -9,7 +9,7 @@ mod rule;
 mod table;
 mod transaction;
 
-pub use present::{Count, Present, counters, has_reverse_path_filter, look_up, recognises};
+pub use present::{Count, Present, counters, expiries, has_reverse_path_filter, look_up, recognises};
 pub use rule::{Field, Rule};
 pub use table::{Hook, SetKind, Table, TableId, Value};
 pub use transaction::Transaction;

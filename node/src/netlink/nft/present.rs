@@ -83,15 +83,9 @@ impl Present {
                 present.sets.insert(set, Elements::new());
                 continue;
             }
-            let attributes = vec![SetElementList::Table(table.name()), SetElementList::Set(set.clone())];
-            let message = table.message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
-            let parts = netlink.dump("listing elements", message, |payload| {
-                let list = Attributes::of_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?;
-                Some(list.all().filter_map(|(_, it)| element(it)).collect::<Vec<_>>())
-            })?;
+            let all = elements(netlink, table, &set, element)?;
             // Where one interval ends and the next begins, the start counts.
-            let (mut elements, starts): (Elements, Elements) =
-                parts.into_iter().flatten().partition(|(_, it)| *it == Value::End);
+            let (mut elements, starts): (Elements, Elements) = all.into_iter().partition(|(_, it)| *it == Value::End);
             elements.extend(starts);
             present.sets.insert(set, elements);
         }
@@ -153,6 +147,31 @@ pub fn look_up(
     };
     or_missing(netlink.send(&requests, |payload| found.extend(read(payload))))?;
     Ok(found)
+}
+
+/// The addresses in a dynamic set, of both families, each with the time until it expires.
+pub fn expiries(netlink: &Netlink, table: TableId, set: &str) -> io::Result<BTreeMap<IpAddr, Duration>> {
+    let read = |it: Attributes| {
+        let left = u64::from_be_bytes(it.array(NFTA_SET_ELEM_EXPIRATION)?);
+        Some((from_octets(&element(it)?.0)?, Duration::from_millis(left)))
+    };
+    let [four, six] = Family::BOTH.map(|family| or_missing(elements(netlink, table, &set_name(set, family), read)));
+    Ok(four?.into_iter().chain(six?).collect())
+}
+
+fn elements<T>(
+    netlink: &Netlink,
+    table: TableId,
+    set: &str,
+    read: impl Fn(Attributes) -> Option<T>,
+) -> io::Result<Vec<T>> {
+    let attributes = vec![SetElementList::Table(table.name()), SetElementList::Set(set.to_owned())];
+    let message = table.message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
+    let parts = netlink.dump("listing elements", message, |payload| {
+        let list = Attributes::of_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?;
+        Some(list.all().filter_map(|(_, it)| read(it)).collect::<Vec<_>>())
+    })?;
+    Ok(parts.into_iter().flatten().collect())
 }
 
 /// Whether a table has a strict reverse path filter: a rule with `fib saddr . iif`.

@@ -140,6 +140,10 @@ impl Rule {
         self.is(Field::Meta(MetaKey::Oifname), format!("{name}\0"))
     }
 
+    pub fn oif(self, index: u32) -> Rule {
+        self.is(Field::Meta(MetaKey::Oif), index.to_ne_bytes())
+    }
+
     pub fn has_mark(self, mask: u32, value: u32) -> Rule {
         self.has_bits(Field::Meta(MetaKey::Mark), mask, value)
     }
@@ -223,6 +227,11 @@ impl Rule {
 
     pub fn goto(self, chain: &str) -> Rule {
         self.immediate(Register::Verdict, verdict(Verdict::Goto, Some(chain)))
+    }
+
+    /// `return`.
+    pub fn back(self) -> Rule {
+        self.immediate(Register::Verdict, verdict(Verdict::Return, None))
     }
 
     pub fn jump(self, chain: &str) -> Rule {
