@@ -51,13 +51,21 @@ impl Needs {
         agents: &BTreeMap<Name, Agent>,
         has_health: impl Fn(&Name) -> bool,
     ) -> BTreeSet<&'a Name> {
-        if !self.0.contains_key(&pool.name) {
-            return BTreeSet::new();
-        }
+        let Some(feature) = self.0.get(&pool.name) else { return BTreeSet::new() };
+        // That a pool is routed is the word of one Node, which must not take an IP from a Node on which it works.
+        let of_pool = decided.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name));
+        let hosts: BTreeSet<&Name> = of_pool
+            .filter_map(|it| match (&it.place, feature) {
+                (Place::On(node), Feature::RoutedIps) => {
+                    agents.get(node)?.carried.get(&it.address)?.realised.then_some(node)
+                }
+                _ => None,
+            })
+            .collect();
         let is_barred = |node: &Name| {
             // Between two streams the agent's release is unknown, so an exclusion lasts until a newer agent reports.
             let stays = || !has_health(node) && decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
-            agents.get(node).is_some_and(Agent::is_of_earlier_release) || stays()
+            (agents.get(node).is_some_and(Agent::is_of_earlier_release) && !hosts.contains(node)) || stays()
         };
         let barred = decided.nodes.iter().filter(|(node, host)| is_barred(node) && pool.selector.matches(&host.labels));
         barred.map(|(node, _)| node).collect()

@@ -12,6 +12,9 @@ const SILENCE: Duration = Duration::from_millis(1_500);
 /// Missed probes count against the tunnel once the agents at both ends have reported for this long.
 const SETTLING: Duration = Duration::from_secs(4);
 
+/// How many Nodes must agree before another Node loses its IPs by their word.
+const AGREEING_MIN: usize = 2;
+
 struct Report {
     health: v1::NodeHealth,
     heard: Instant,
@@ -100,25 +103,26 @@ impl Health {
     }
 
     fn is_isolated(&self, node: &str, now: Instant) -> bool {
-        self.of(node).is_some_and(|it| it.reached.is_empty()) && !self.unreached(node, now).is_empty()
+        self.of(node).is_some_and(|it| it.reached.is_empty()) && self.unreached(node, now).len() >= AGREEING_MIN
     }
 
-    /// The Nodes that reach no other through the tunnel.
+    /// The Nodes that reach no other through the tunnel. With one peer, the fault may as well be the peer's.
     pub fn isolated(&self, now: Instant) -> BTreeSet<Name> {
         self.faulty().filter(|node| self.is_isolated(node, now)).cloned().collect()
     }
 
     /// Why a Node cannot serve a pool.
     pub fn why_unfit(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
-        let unserved = self.of(node)?.unserved_pools.get(pool).cloned().or_else(|| self.why_not_routed(node, pool));
+        let on_lan = self.lan_nodes(node, pool).filter(|nodes| nodes.len() >= AGREEING_MIN);
+        let unserved = self.of(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(lan_conflict));
         unserved.or_else(|| self.is_isolated(node, now).then(|| tunnel_fault(&self.unreached(node, now))))
     }
 
-    /// A Node knows only its own subnets. The hosts on another rack's LAN would not find an IP that it advertises.
-    fn why_not_routed(&self, node: &str, pool: &str) -> Option<String> {
+    /// The Nodes that have a pool on their LAN, if this Node would advertise it as routes. The hosts on that LAN would
+    /// not find such an IP.
+    pub fn lan_nodes(&self, node: &str, pool: &str) -> Option<&BTreeSet<Name>> {
         self.of(node)?.routed_pools.iter().find(|it| *it == pool)?;
-        let other = self.on_lan.get(pool)?.first()?;
-        Some(format!("the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP"))
+        self.on_lan.get(pool).filter(|nodes| !nodes.is_empty())
     }
 
     /// Why the traffic of a Node's Pods does not get to an Egress IP.
@@ -134,14 +138,24 @@ impl Health {
     /// All that an operator should correct on a Node.
     pub fn warnings(&self, node: &str, now: Instant) -> Vec<String> {
         let Some(health) = self.of(node) else { return Vec::new() };
-        let routed = health.routed_pools.iter().filter_map(|pool| Some((pool, self.why_not_routed(node, pool)?)));
-        let pools = health.unserved_pools.iter().map(|(pool, why)| (pool, why.clone())).chain(routed);
-        let pools = pools.map(|(pool, why)| format!("cannot host Egress IPs of pool {pool}: {why}"));
+        let unserved = health.unserved_pools.iter();
+        let unserved = unserved.map(|(pool, why)| format!("cannot host Egress IPs of pool {pool}: {why}"));
+        let routed = health.routed_pools.iter().filter_map(|pool| {
+            let nodes = self.lan_nodes(node, pool)?;
+            let verb = if nodes.len() >= AGREEING_MIN { "cannot" } else { "should not" };
+            Some(format!("{verb} host Egress IPs of pool {pool}: {}", lan_conflict(nodes)))
+        });
+        let pools = unserved.chain(routed);
         let tunnel = Some(self.unreached(node, now)).filter(|it| !it.is_empty()).map(|it| tunnel_fault(&it));
         let others = [&health.ipv4_fault, &health.ipv6_fault].into_iter().chain(&health.warnings);
         let all: BTreeSet<_> = pools.chain(tunnel).chain(others.filter(|it| !it.is_empty()).cloned()).collect();
         all.into_iter().collect()
     }
+}
+
+fn lan_conflict(nodes: &BTreeSet<Name>) -> String {
+    let other = nodes.first().map_or("", Name::as_str);
+    format!("the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP: set its nodeSelector")
 }
 
 fn tunnel_fault(peers: &[&str]) -> String {
@@ -150,15 +164,34 @@ fn tunnel_fault(peers: &[&str]) -> String {
 }
 
 #[test]
-fn a_pool_in_the_subnet_of_one_node_is_routed_on_no_other() {
+fn a_pool_is_routed_nowhere_once_two_nodes_have_it_on_their_lan() {
     let (mut health, now, pools) = (Health::default(), Instant::now(), vec!["p".to_owned()]);
-    let mut hear = |node: &str, report| health.hear(&node.into(), report, Duration::ZERO, now);
-    hear("far", v1::NodeHealth { routed_pools: pools.clone(), ..Default::default() });
-    hear("near", v1::NodeHealth { lan_pools: pools, ..Default::default() });
+    let on_lan = v1::NodeHealth { lan_pools: pools.clone(), ..Default::default() };
+    health.hear(&"far".into(), v1::NodeHealth { routed_pools: pools, ..Default::default() }, Duration::ZERO, now);
+    health.hear(&"near".into(), on_lan.clone(), Duration::ZERO, now);
+    assert_eq!((health.warnings("far", now).len(), health.why_unfit("far", "p", now)), (1, None));
+    health.hear(&"next".into(), on_lan, Duration::ZERO, now);
     assert!(health.why_unfit("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
     assert_eq!((health.warnings("far", now).len(), health.why_unfit("near", "p", now)), (1, None));
-    health.retain(|node| &**node != "near");
-    assert_eq!(health.why_unfit("far", "p", now), None);
+    health.retain(|node| &**node == "far");
+    assert_eq!((health.warnings("far", now).len(), health.why_unfit("far", "p", now)), (0, None));
+}
+
+#[test]
+fn one_peer_that_ignores_probes_isolates_no_node() {
+    let isolated = |peers: &[&str]| {
+        let (mut health, start) = (Health::default(), Instant::now());
+        let unreached: Vec<String> = peers.iter().map(ToString::to_string).collect();
+        for now in (0..=8).map(|second| start + Duration::from_secs(second)) {
+            let report = v1::NodeHealth { unreached: unreached.clone(), ..Default::default() };
+            health.hear(&"host".into(), report, Duration::ZERO, now);
+            for peer in peers {
+                health.hear(&(*peer).into(), v1::NodeHealth::default(), Duration::ZERO, now);
+            }
+        }
+        health.isolated(start + Duration::from_secs(8)).len()
+    };
+    assert_eq!([isolated(&["a"]), isolated(&["a", "b"])], [0, 1]);
 }
 
 #[test]

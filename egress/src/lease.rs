@@ -13,6 +13,9 @@ use super::options::GatewayOptions;
 /// The longest time between two heartbeats of an idle agent.
 pub const IDLE: Duration = Duration::from_secs(10);
 
+/// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its farewell.
+const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub fn millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
 }
@@ -54,6 +57,8 @@ pub struct Agent {
     told: BTreeMap<IpAddr, v1::Assignment>,
     /// What it has reported besides that, and since when.
     owed: BTreeMap<IpAddr, Instant>,
+    /// The IPs that it has hosted without interruption since before a restore, with the epochs that they had then.
+    pub inherited: BTreeMap<IpAddr, u64>,
     /// From its last report.
     pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
     pub own_addresses: BTreeSet<IpAddr>,
@@ -64,7 +69,6 @@ pub struct Agent {
 
 /// The newest stream of the agent. What comes by an older one does not count.
 #[derive(Clone, Debug, Default)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Stream {
     identity: Identity,
     /// Whether its reports lack what witnesses say.
@@ -74,9 +78,9 @@ struct Stream {
     assigned: u64,
     has_new_assignments: bool,
     hand_overs: Vec<v1::HandOver>,
-    /// The lease of the last report, until it is granted.
-    unanswered: Option<u32>,
-    is_stopping: bool,
+    /// The key and the length of the last report's lease, until it is granted.
+    unanswered: Option<(u32, Duration)>,
+    stopping_since: Option<Instant>,
     /// Whether the next order is to ask for a report.
     has_call: bool,
 }
@@ -102,6 +106,7 @@ impl Agent {
             may_hold,
             told: BTreeMap::new(),
             owed: BTreeMap::new(),
+            inherited: BTreeMap::new(),
             carried: BTreeMap::new(),
             trouble: String::new(),
             activity: Activity::Awake,
@@ -120,6 +125,21 @@ impl Agent {
 
     pub fn is_active(&self) -> bool {
         self.state() == Some(&SessionState::Active)
+    }
+
+    /// Whether it is active, and the ledger has its session with this boot.
+    pub fn is_active_in(&self, boot: &Name) -> bool {
+        self.is_active()
+            && [&self.wanted, &self.recorded].iter().all(|it| it.as_ref().is_some_and(|it| it.boot == *boot))
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.stopping_since.is_some())
+    }
+
+    /// Whether the ledger has a session of which this leader has had no heartbeat.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.recorded.is_some() && self.heard.is_none()
     }
 
     pub fn holds_nothing(&self) -> bool {
@@ -198,8 +218,13 @@ impl Agent {
     }
 
     /// Returns `false` while another machine or boot of this name may hold a lease.
-    pub fn open(&mut self, identity: Identity) -> bool {
-        let is_free = !self.is_leased() || self.wanted.as_ref().is_some_and(|session| session.boot == identity.boot);
+    ///
+    /// `is_in_doubt`: no IP is assigned until the witnesses have cleared all earlier leases. Then a session from a
+    /// backup need not end first, which could wait for this very agent's answer as a witness.
+    pub fn open(&mut self, identity: Identity, is_in_doubt: bool) -> bool {
+        let is_free = !self.is_leased()
+            || (is_in_doubt && self.is_unconfirmed())
+            || self.wanted.as_ref().is_some_and(|session| session.boot == identity.boot);
         if is_free {
             self.stream = Some(Stream { identity, has_new_assignments: true, ..Stream::default() });
         }
@@ -256,7 +281,9 @@ impl Agent {
             }
             None => self.lost_at = now + with_margin(length),
         }
-        (stream.unanswered, stream.is_stopping) = (Some(report.lease), last_lease.is_some());
+        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the farewell.
+        stream.unanswered = Some((report.lease, if stream.is_of_earlier_release { length } else { lease }));
+        stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
 
         let essence =
             |(address, it): (&IpAddr, &v1::CarriedAddress)| (*address, it.epoch, it.realised, it.obstacle.clone());
@@ -271,7 +298,15 @@ impl Agent {
         is_news
     }
 
-    pub fn tell(&mut self, told: BTreeMap<IpAddr, v1::Assignment>, hand_overs: Vec<v1::HandOver>) {
+    /// Notes the IPs that its last report has under a valid lease. No other Node can have them.
+    pub fn inherit_leased_ips(&mut self) {
+        let leased = self.carried.iter().filter(|(_, it)| it.is_leased && it.epoch != 0);
+        self.inherited = leased.map(|(address, it)| (*address, it.epoch)).collect();
+        self.may_hold.iter_mut().for_each(|held| held.extend(self.inherited.keys()));
+    }
+
+    pub fn tell(&mut self, mut told: BTreeMap<IpAddr, v1::Assignment>, hand_overs: Vec<v1::HandOver>) {
+        self.inherited.retain(|address, _| told.get_mut(address).map(|it| it.is_continued = true).is_some());
         self.may_hold.iter_mut().for_each(|held| held.extend(told.keys()));
         if let Some(stream) = &mut self.stream {
             stream.has_new_assignments |= self.told != told;
@@ -288,18 +323,23 @@ impl Agent {
     }
 
     /// The next order, if there is anything to say. `has_more`: the caller has something to add to it.
-    pub fn order(&mut self, has_more: bool) -> Option<v1::NodeOrder> {
+    pub fn order(&mut self, has_more: bool, is_witness: bool, now: Instant) -> Option<v1::NodeOrder> {
         let (stream, wanted) = (self.stream.as_mut()?, self.wanted.as_ref()?);
         // No lease is granted that a later leader would not find in the ledger.
-        let covers =
-            |it: &Session| it.boot == wanted.boot && it.lease >= wanted.lease && it.state != SessionState::Vanished;
-        let is_covered = [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers));
-        let lease = stream.unanswered.take_if(|_| is_covered);
+        let is_covered = |length: Duration| {
+            let covers = |it: &Session| {
+                it.boot == wanted.boot && it.lease >= millis(length) && it.state != SessionState::Vanished
+            };
+            [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers))
+        };
+        let lease = stream.unanswered.take_if(|(_, length)| is_covered(*length)).map(|(key, _)| key);
         if lease.is_none() && (stream.assigned == 0 || !(has_more || stream.has_new_assignments || stream.has_call)) {
             return None;
         }
         let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
         let is_done = holds == if wanted.state == SessionState::Withdrawn { 0 } else { self.told.len() };
+        let may_stop =
+            stream.stopping_since.is_some_and(|since| !is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT);
         stream.number += 1;
         let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
             stream.assigned = stream.number;
@@ -308,7 +348,7 @@ impl Agent {
         Some(v1::NodeOrder {
             number: stream.number,
             lease: lease.unwrap_or(0),
-            farewell: stream.is_stopping && is_done && self.recorded == self.wanted,
+            farewell: may_stop && is_done && self.recorded == self.wanted && self.proposed == self.wanted,
             report_now: std::mem::take(&mut stream.has_call),
             assignments,
             hand_overs: std::mem::take(&mut stream.hand_overs),
@@ -318,7 +358,7 @@ impl Agent {
 
     /// Makes the agent idle by this order, if it grants the usual lease to a Node that holds nothing.
     pub fn let_idle(&mut self, order: &mut v1::NodeOrder, lease: Duration, now: Instant) {
-        let goes_on = self.stream.as_ref().is_some_and(|it| !it.is_stopping && !it.is_of_earlier_release);
+        let goes_on = self.stream.as_ref().is_some_and(|it| it.stopping_since.is_none() && !it.is_of_earlier_release);
         let has_usual_lease = self.wanted.as_ref().is_some_and(|it| it.lease == millis(lease));
         if order.lease != 0 && goes_on && has_usual_lease && self.holds_nothing() {
             order.idle_ms = IDLE.as_millis().try_into().unwrap_or(u32::MAX);

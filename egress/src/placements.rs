@@ -11,6 +11,9 @@ use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
 
+/// With the value `true`, the Node is never chosen as a witness, and the leader no longer waits for its answers.
+pub const NO_WITNESS_LABEL: &str = "holdfast.dev/exclude-from-witnesses";
+
 #[derive(Default)]
 pub struct Placements {
     /// Those of the oldest Egress come first.
@@ -23,7 +26,6 @@ pub struct Placements {
     pub exclusions: BTreeMap<Name, BTreeSet<Name>>,
     /// The destinations and the balance of each Egress that has any.
     pub steering: BTreeMap<Name, Steering>,
-    pub is_adopted: bool,
     /// Whether the cluster version has witnesses and exclusions.
     pub has_version_2: bool,
 }
@@ -45,6 +47,10 @@ pub struct Host {
 impl Host {
     pub fn zone(&self) -> Option<&Name> {
         zone(&self.labels)
+    }
+
+    pub fn is_barred_as_witness(&self) -> bool {
+        self.labels.get(NO_WITNESS_LABEL).is_some_and(|value| &**value == "true")
     }
 }
 
@@ -121,7 +127,6 @@ impl Placements {
             ranges: ranges.collect(),
             exclusions: ledger.exclusions().map(|(node, pools)| (node.clone(), pools.clone())).collect(),
             has_version_2: tables.clock().rules >= 2,
-            is_adopted: tables.adoption().is_some_and(|row| row.complete),
         }
     }
 
@@ -130,6 +135,12 @@ impl Placements {
     pub fn steered_pools(&self) -> BTreeSet<&Name> {
         let steered = self.addresses.iter().filter(|it| self.steering.contains_key(&it.egress));
         steered.filter_map(|it| it.pool.as_ref()).collect()
+    }
+
+    /// Whether a pool's `nodeSelector` matches a Node.
+    pub fn selects(&self, pool: &Name, node: &Name) -> bool {
+        let pool = self.pools.iter().find(|it| it.name == *pool);
+        pool.zip(self.nodes.get(node)).is_some_and(|(pool, host)| pool.selector.matches(&host.labels))
     }
 
     /// The cluster topology that every agent receives.
@@ -199,6 +210,7 @@ fn address(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &E
         gateway: gateway(subnet),
         rate_bits_per_second,
         burst_bits,
+        is_continued: false,
     };
     Some(Item {
         egress,

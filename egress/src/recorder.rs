@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use holdfast_raft::Node;
+use holdfast_raft::{Node, ProposeError};
 use holdfast_statemachine::{Action, Command, Source};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -13,19 +13,37 @@ use tracing::warn;
 const PROPOSAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Retries a command until it commits. Giving up would leave the ledger's state unknown.
+/// How a proposal has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Proposal {
+    Committed,
+    /// The disks are full, and no attempt has reached the log.
+    Refused,
+}
+
+/// Retries a command until it commits.
 pub async fn record(node: Node, term: u64, action: Action) {
+    while propose(&node, term, action.clone()).await == Proposal::Refused {}
+}
+
+/// Retries a command until its outcome is certain. Giving up earlier would leave the ledger's state unknown.
+async fn propose(node: &Node, term: u64, action: Action) -> Proposal {
     let command = Command { source: Source::Kubernetes, only_in_term: Some(term), action };
+    let mut may_be_logged = false;
     loop {
         drop(node.leadership().wait_for(|leads| *leads == Some(term)).await);
         let proposed = node.propose_here(vec![command.clone()], Instant::now() + PROPOSAL).await;
+        may_be_logged |= !matches!(proposed, Err(ProposeError::DiskFull { .. }));
         let why = match proposed.map(|it| it.outcomes.into_iter().find_map(Result::err)) {
-            Ok(None) => return,
+            Ok(None) => return Proposal::Committed,
             Ok(Some(rejection)) => rejection.to_string(),
             Err(error) => error.to_string(),
         };
         warn!(why, command = command.action.name(), "failed to commit Egress gateway state; retrying");
         sleep(PAUSE).await;
+        if !may_be_logged {
+            return Proposal::Refused;
+        }
     }
 }
 
@@ -41,7 +59,7 @@ pub enum Rows {
 pub struct Recorder {
     node: Node,
     term: u64,
-    tasks: JoinSet<Rows>,
+    tasks: JoinSet<(Rows, Proposal)>,
     busy: BTreeSet<Rows>,
 }
 
@@ -57,17 +75,14 @@ impl Recorder {
     /// Asks for a command and proposes it, unless one is under way.
     pub fn offer(&mut self, rows: Rows, action: impl FnOnce() -> Option<Action>) {
         if let Some(action) = (!self.is_busy(rows)).then(action).flatten() {
-            let recorded = record(self.node.clone(), self.term, action);
+            let (node, term) = (self.node.clone(), self.term);
             self.busy.insert(rows);
-            self.tasks.spawn(async move {
-                recorded.await;
-                rows
-            });
+            self.tasks.spawn(async move { (rows, propose(&node, term, action).await) });
         }
     }
 
-    /// Waits until the ledger has a command. It is `None` if none is under way.
-    pub async fn recorded(&mut self) -> Option<Rows> {
-        self.tasks.join_next().await?.ok().inspect(|rows| _ = self.busy.remove(rows))
+    /// Waits until a proposal has ended. It is `None` if none is under way.
+    pub async fn next_result(&mut self) -> Option<(Rows, Proposal)> {
+        self.tasks.join_next().await?.ok().inspect(|(rows, _)| _ = self.busy.remove(rows))
     }
 }

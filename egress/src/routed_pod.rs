@@ -100,6 +100,7 @@ pub fn selection_of(route: &v1::PodRoute) -> PodAddress {
         uid: route.pod_uid.as_str().into(),
         egress: name(&route.egress),
         by_destination: by_destination.collect(),
+        is_orphan: false,
     }
 }
 

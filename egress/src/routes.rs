@@ -15,6 +15,9 @@ pub use crate::balancer::{Exit, Sources};
 use crate::placements::Placements;
 use crate::routed_pod::{Leg, RoutedPod, selection_of, sources_of};
 
+/// Stands for the Egress of an orphan that no agent remembers. It has no IP, so that Pod's traffic is dropped.
+const UNKNOWN_EGRESS: &str = "(unknown)";
+
 /// Changes only mark the Pods that they may concern. [`Routes::settle`] then gives these their addresses.
 #[derive(Default)]
 pub struct Routes {
@@ -35,6 +38,10 @@ pub struct Routes {
     rebalanced: HashSet<Name>,
     /// The address and the port block that each Pod had of an Egress, under an earlier leader or listing.
     former: HashMap<(IpAddr, Name), (IpAddr, u32)>,
+    /// What each Pod was before the last listing, which has no labels of orphans.
+    previous: HashMap<IpAddr, PodAddress>,
+    /// The Nodes that have reported all their selected Pods. An agent that has just started knows none.
+    reported: HashSet<Name>,
     /// The Nodes whose agents know no destinations, the Pods of each Egress that are dropped for that, and whether
     /// those have changed.
     old_agents: HashSet<Name>,
@@ -65,6 +72,7 @@ impl Index {
 
 impl Routes {
     pub fn set_pod(&mut self, address: IpAddr, pod: Option<PodAddress>) {
+        let pod = pod.map(|pod| if pod.is_orphan { self.recall_orphan(address, pod) } else { pod });
         self.index(address, false);
         let before = self.pods.remove(&address);
         let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref().map_or(&[][..], |it| it.legs.as_slice())));
@@ -79,9 +87,29 @@ impl Routes {
         self.index(address, true);
     }
 
+    /// A Pod that was deleted by force keeps the Egresses that it had.
+    fn recall_orphan(&self, address: IpAddr, orphan: PodAddress) -> PodAddress {
+        match self.previous.get(&address).filter(|it| (&it.node, &it.uid) == (&orphan.node, &orphan.uid)) {
+            Some(previous) => previous.clone(),
+            None if self.reported.contains(&orphan.node) => PodAddress { is_orphan: false, ..orphan },
+            None => PodAddress { egress: Some(UNKNOWN_EGRESS.into()), ..orphan },
+        }
+    }
+
+    /// Notes that [`Routes::adopt`] has had all selected Pods of a Node, so no Egress selects its other orphans.
+    pub fn note_complete_report(&mut self, node: &Name) {
+        self.reported.insert(node.clone());
+        for address in self.of_node.get(node) {
+            if let Some(orphan) = self.pods.get(&address).map(|it| &it.selection).filter(|it| it.is_orphan) {
+                self.set_pod(address, Some(PodAddress { egress: None, is_orphan: false, ..orphan.clone() }));
+            }
+        }
+    }
+
     /// All Pods are about to be set, and each Node gets all of its routes again. Pods keep their addresses and ports.
     pub fn begin_listing(&mut self) {
         for (address, pod) in std::mem::take(&mut self.pods) {
+            self.previous.insert(address, pod.selection);
             for Leg { egress, source, .. } in pod.legs {
                 self.former.extend(source.map(|it| ((address, egress), (it, self.balancer.block(it, address)))));
             }
@@ -108,7 +136,9 @@ impl Routes {
                 }
             }
             let is_selected = !route.egress.is_empty() || !route.by_destination.is_empty();
-            if is_local && is_selected && !self.is_listed && !self.pods.contains_key(&address) {
+            let is_this_orphan = |it: &PodAddress| it.is_orphan && it.node == *node && *it.uid == *route.pod_uid;
+            let is_needed = self.pods.get(&address).map_or(!self.is_listed, |it| is_this_orphan(&it.selection));
+            if is_local && is_selected && is_needed {
                 self.set_pod(address, Some(selection_of(&route)));
             }
         }
@@ -145,7 +175,7 @@ impl Routes {
         }
         self.rebalanced.clear();
         if self.is_listed {
-            self.former = HashMap::new();
+            (self.former, self.previous) = (HashMap::new(), HashMap::new());
         }
         std::mem::take(&mut self.has_new_obstacles)
     }

@@ -49,6 +49,11 @@ pub struct Sessions {
     hand_overs: HashMap<IpAddr, (Instant, v1::HandOver)>,
     /// When the agents that have vanished were last as many as the share.
     were_many: Instant,
+    /// By this time every lease has ended that an earlier leader has granted, restart leases aside.
+    granted_end: Instant,
+    /// Set from the discovery of a restore until the witnesses have cleared it, and each session of the backup is
+    /// confirmed or has ended. Until then the ledger's placements may be on Nodes that cannot take them.
+    is_recovering: bool,
 }
 
 /// The state of an Egress IP.
@@ -98,9 +103,15 @@ impl Sessions {
         now: Instant,
     ) -> Sessions {
         let agents = recorded.into_iter().map(|(node, it)| (node, Agent::new(Some(it), now + options.election)));
+        let agents: BTreeMap<Name, Agent> = agents.collect();
+        let renewing = agents.values().filter(|it| !matches!(it.state(), Some(SessionState::Restarting { .. })));
         Sessions {
             options,
-            agents: agents.collect(),
+            granted_end: renewing
+                .map(|it| it.lost_at)
+                .fold(now + options.election + with_margin(options.lease), Ord::max),
+            is_recovering: witnesses.is_in_doubt(),
+            agents,
             witnesses,
             watchlist: Watchlist::default(),
             due: BTreeSet::new(),
@@ -115,7 +126,7 @@ impl Sessions {
     /// See [`Agent::open`].
     pub fn open(&mut self, node: &Name, identity: Identity, now: Instant) -> bool {
         let agent = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now));
-        let is_open = agent.open(identity);
+        let is_open = agent.open(identity, self.witnesses.is_in_doubt());
         if is_open {
             self.witnesses.close(node);
         } else if agent.call(self.options.lease, now) {
@@ -133,13 +144,15 @@ impl Sessions {
     /// The next order of a Node. See [`Agent::order`].
     pub fn order(&mut self, node: &Name, has_more: bool, now: Instant) -> Option<v1::NodeOrder> {
         let agent = self.agents.get_mut(node)?;
+        let order = agent.order(has_more, self.witnesses.depends_on(node), now);
         // A witness is called even while it gets no lease, because its own loss may wait for its answer.
-        let mut order =
-            agent.order(has_more).or_else(|| self.witnesses.has_unsent(node, now).then(|| agent.empty_order())?)?;
+        let mut order = order.or_else(|| self.witnesses.has_unsent(node, now).then(|| agent.empty_order())?)?;
         if !self.watchlist.has(node) {
             agent.let_idle(&mut order, self.options.lease, now);
         }
         self.witnesses.send(node, &mut order, now);
+        // A farewell comes with a lease, and so needs a heartbeat.
+        order.report_now |= order.witnesses.is_some() && agent.is_stopping();
         Some(order)
     }
 
@@ -154,7 +167,18 @@ impl Sessions {
             let held = hand_over.address.parse().ok().filter(|it| agent.may_hold.iter().any(|held| held.contains(it)));
             self.hand_overs.extend(held.map(|address| (address, (now, hand_over))));
         }
-        agent.hear(report, &self.options, is_leaving, now) || was_in_doubt != self.witnesses.is_in_doubt()
+        self.is_recovering |= self.witnesses.is_in_doubt();
+        let is_first = agent.heard.is_none();
+        let is_news = agent.hear(report, &self.options, is_leaving, now);
+        if is_first && self.is_recovering {
+            agent.inherit_leased_ips();
+        }
+        is_news || was_in_doubt != self.witnesses.is_in_doubt()
+    }
+
+    /// Why no IP could fail over now, with the remedy. A new leader first gives the witnesses time to report.
+    pub fn failover_blocker(&self, now: Instant) -> Option<String> {
+        self.witnesses.blocker(now).filter(|_| now >= self.granted_end)
     }
 
     /// Whether this leader knows what each Node may hold, or has waited long enough for that.
@@ -171,7 +195,7 @@ impl Sessions {
     pub fn expire(&mut self, decided: &Placements, now: Instant) -> bool {
         let GatewayOptions { lease, vanish_share, .. } = self.options;
         self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER);
-        if self.watchlist.nodes().is_some() && now < self.calm_until && !self.witnesses.is_in_doubt() {
+        if self.watchlist.nodes().is_some() && now < self.calm_until && !self.is_recovering {
             return false;
         }
         if self.watchlist.begins_roll_call(&self.agents, lease, now) {
@@ -195,27 +219,34 @@ impl Sessions {
         }
         let has_ended = |agent: &Agent| agent.is_leased() && now >= agent.lost_at;
         let last_end = self.agents.values().filter(|agent| has_ended(agent)).map(|agent| agent.lost_at).max();
-        let (mut has_changed, mut overdue) = (self.witnesses.review(decided, last_end, now), BTreeSet::new());
+        let mut has_changed = self.witnesses.review(decided, last_end, self.granted_end, now);
+        if self.is_recovering && !self.witnesses.is_in_doubt() && !self.agents.values().any(Agent::is_unconfirmed) {
+            (self.is_recovering, has_changed) = (false, true);
+        }
+        let mut overdue = BTreeSet::new();
         for (node, agent) in &mut self.agents {
-            let is_ready = || decided.nodes.get(node).is_some_and(|host| host.is_ready);
+            // The agents of a backup's sessions may have left long ago, and not together.
+            let is_of_backup = self.is_recovering && agent.is_unconfirmed();
+            let may_return = || !is_of_backup && decided.nodes.get(node).is_some_and(|host| host.is_ready);
             if has_ended(agent) && !self.witnesses.have_cleared(agent.lost_at, now) {
                 overdue.extend((now >= agent.lost_at + OVERDUE).then(|| node.clone()));
             } else if has_ended(agent) && agent.may_hold.is_none() && !self.watchlist.has(node) {
                 agent.presume_idle(now);
                 has_changed = true;
             } else if has_ended(agent) {
-                let stays = agent.is_active() && is_ready() && are_many(at_once);
+                let stays = agent.is_active() && may_return() && are_many(at_once);
                 warn!(%node, placements_stay = stays, "agent lease expired");
                 agent.lose(stays, now);
                 self.witnesses.close(node);
                 self.due.insert(node.clone());
                 has_changed = true;
-            } else if has_vanished(agent) && (!is_ready() || now >= self.were_many + STRAGGLERS) {
+            } else if has_vanished(agent) && (!may_return() || now >= self.were_many + STRAGGLERS) {
                 (agent.wanted, has_changed) = (None, true);
             }
         }
         let is_waiting = !overdue.is_empty() || self.witnesses.is_in_doubt();
-        let remedy = if is_waiting { self.witnesses.remedy(now) } else { String::new() };
+        let remedy = || self.witnesses.blocker(now).unwrap_or("the witnesses have just renewed a lease".to_owned());
+        let remedy = if is_waiting { remedy() } else { String::new() };
         for node in overdue.difference(&self.overdue) {
             warn!(%node, why = remedy, "unresponsive agent may still hold a lease");
         }
@@ -237,6 +268,14 @@ impl Sessions {
     pub fn recorded(&mut self) {
         for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
             agent.recorded.clone_from(&agent.proposed);
+            self.due.insert(node.clone());
+        }
+    }
+
+    /// The last proposal will never commit.
+    pub fn withdraw_proposal(&mut self) {
+        for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
+            agent.proposed.clone_from(&agent.recorded);
             self.due.insert(node.clone());
         }
     }
@@ -279,15 +318,16 @@ impl Sessions {
             self.overdue.contains(node).then(|| format!("the agent on Node {node} is unresponsive, and {remedy}"))
         };
         let stand = |it: &Item| {
+            if let Some(node) = self.keep_inherited(it, decided, holders.get(&it.address), &mut told) {
+                let reported = self.agents[node].carried.get(&it.address);
+                return Ok(hosting_state(it.address, node, reported, silence(node)));
+            }
             let (node, agent) = self.carrier(it, decided, &listings)?;
             let waiting = |why: &str| Err(AddressState::Waiting(node.clone(), why.to_owned()));
-            let carried = || {
-                silence(node)
-                    .map_or(AddressState::Carried(node.clone()), |why| AddressState::Impaired(node.clone(), why))
-            };
             if agent.heard.is_none() && agent.may_hold.iter().any(|held| held.contains(&it.address)) {
                 // It has been restarting since before this term.
-                return Ok(carried());
+                let realised = v1::CarriedAddress { realised: true, ..Default::default() };
+                return Ok(hosting_state(it.address, node, Some(&realised), silence(node)));
             }
             if !agent.was_told(it.address, it.assignment.epoch) {
                 let other = holders.get(&it.address).into_iter().flatten().copied().find(|holder| *holder != node);
@@ -305,13 +345,10 @@ impl Sessions {
                 }
             }
             told.entry(node.clone()).or_default().entry(it.address).or_insert_with(|| it.assignment.clone());
-            Ok(match agent.carried.get(&it.address).filter(|carried| carried.epoch == it.assignment.epoch) {
-                Some(reported) if reported.realised => carried(),
-                Some(v1::CarriedAddress { obstacle, .. }) if !obstacle.is_empty() => {
-                    AddressState::Blocked(format!("Node {node} cannot host {}: {obstacle}", it.address))
-                }
-                _ => AddressState::Taking(node.clone()),
-            })
+            let is_current = |reported: &&v1::CarriedAddress| {
+                reported.epoch == it.assignment.epoch || agent.inherited.contains_key(&it.address)
+            };
+            Ok(hosting_state(it.address, node, agent.carried.get(&it.address).filter(is_current), silence(node)))
         };
         let standings = decided.addresses.iter().map(stand).map(|it| it.unwrap_or_else(|untold| untold)).collect();
         for (node, agent) in &mut self.agents {
@@ -321,6 +358,30 @@ impl Sessions {
             agent.tell(told, hand_overs);
         }
         standings
+    }
+
+    /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and returns that Node.
+    ///
+    /// Of several that claim it only one is right, so none loses it by another's word.
+    fn keep_inherited<'a>(
+        &'a self,
+        it: &Item,
+        decided: &Placements,
+        holders: Option<&Vec<&'a Name>>,
+        told: &mut HashMap<Name, BTreeMap<IpAddr, v1::Assignment>>,
+    ) -> Option<&'a Name> {
+        let pool = it.pool.as_ref().filter(|_| self.is_recovering && !matches!(it.place, Place::Refused(_)))?;
+        let mut host = None;
+        for &node in holders? {
+            let agent = &self.agents[node];
+            let inherited = agent.inherited.get(&it.address).filter(|_| agent.carries() && decided.selects(pool, node));
+            let Some(&epoch) = inherited else { continue };
+            let is_placed_here = matches!(&it.place, Place::On(placed) if placed == node);
+            let epoch = if is_placed_here { it.assignment.epoch } else { epoch };
+            told.entry(node.clone()).or_default().insert(it.address, v1::Assignment { epoch, ..it.assignment.clone() });
+            host = host.filter(|_| !is_placed_here).or(Some(node));
+        }
+        host
     }
 
     /// The Node that is to host an address, if its agent can.
@@ -373,5 +434,22 @@ impl Sessions {
             }
             ([], _) => Err("the leader has not listed the Egresses yet".to_owned()),
         }
+    }
+}
+
+/// The state of an IP that is assigned to a Node, by the Node's report of it. `silence` says why that may be outdated.
+fn hosting_state(
+    address: IpAddr,
+    node: &Name,
+    reported: Option<&v1::CarriedAddress>,
+    silence: Option<String>,
+) -> AddressState {
+    match (reported, silence) {
+        (Some(it), None) if it.realised => AddressState::Carried(node.clone()),
+        (Some(it), Some(why)) if it.realised => AddressState::Impaired(node.clone(), why),
+        (Some(v1::CarriedAddress { obstacle, .. }), _) if !obstacle.is_empty() => {
+            AddressState::Blocked(format!("Node {node} cannot host {address}: {obstacle}"))
+        }
+        _ => AddressState::Taking(node.clone()),
     }
 }

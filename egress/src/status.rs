@@ -14,6 +14,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use tokio::sync::watch;
+use tracing::warn;
 
 use super::options::GatewayOptions;
 use super::sessions::{AddressState, Sessions};
@@ -35,6 +37,8 @@ pub struct Gateway {
     addresses: Labelled<Gauge>,
     moves: Labelled<Histogram>,
     bgp_peers: Labelled<Gauge>,
+    failover_blocked: Gauge,
+    failover_blocker: watch::Sender<Option<String>>,
 }
 
 impl Gateway {
@@ -42,8 +46,20 @@ impl Gateway {
     pub fn new(options: GatewayOptions) -> Gateway {
         let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
         drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
-        let (view, pulses, renewals, sessions, addresses, bgp_peers) = Default::default();
-        let gateway = Gateway { options, view, pulses, renewals, sessions, addresses, moves, bgp_peers };
+        let (view, pulses, renewals, sessions, addresses, bgp_peers, failover_blocked, failover_blocker) =
+            Default::default();
+        let gateway = Gateway {
+            options,
+            view,
+            pulses,
+            renewals,
+            sessions,
+            addresses,
+            moves,
+            bgp_peers,
+            failover_blocked,
+            failover_blocker,
+        };
         gateway.count(&[], &[]);
         gateway.count_bgp_peers(0, 0);
         gateway
@@ -62,6 +78,20 @@ impl Gateway {
         let help = "Duration of each step of an Egress IP move: release by the old Node, takeover by the new Node";
         registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
         registry.register("gateway_bgp_peers", "BGP sessions of all agents by state", self.bgp_peers.clone());
+        let help = "1 while too few witnesses respond for any egress IP to fail over";
+        registry.register("gateway_failover_blocked", help, self.failover_blocked.clone());
+    }
+
+    /// Why no egress IP could fail over now, with the remedy. Only the leader knows.
+    pub fn failover_blocker(&self) -> Option<String> {
+        self.failover_blocker.borrow().clone()
+    }
+
+    pub(super) fn set_failover_blocker(&self, blocker: Option<String>) {
+        self.failover_blocked.set(blocker.is_some().into());
+        if let (None, Some(why)) = (self.failover_blocker.send_replace(blocker.clone()), blocker) {
+            warn!(why, "egress IPs cannot fail over");
+        }
     }
 
     pub(super) fn count_bgp_peers(&self, established: i64, down: i64) {

@@ -14,7 +14,7 @@ use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 
 use crate::lease::{Agent, Identity, millis, with_margin};
 use crate::options::LEASE_MAX;
-use crate::placements::Placements;
+use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
 
 /// A lone witness would keep its own addresses for ever if it failed.
 const MEMBERS_MIN: usize = 2;
@@ -23,6 +23,12 @@ const CHANGE_PAUSE: Duration = Duration::from_secs(1);
 const CALL_PAUSE: Duration = Duration::from_millis(250);
 /// An agent that reports or answers nothing for this long counts as silent.
 const SILENCE: Duration = Duration::from_secs(1);
+/// A witness vouches for 5 s after an outage. One that has not stopped after this long counts as unresponsive.
+const VOUCHING_MAX: Duration = Duration::from_secs(10);
+/// Generations are milliseconds since 1970. A reported one must leave room for its successors.
+const GENERATION_MAX: u64 = u64::MAX / 2;
+/// The key of a set that an agent has reported. Such a set never becomes current, so it needs none.
+const NO_KEY: [u8; 32] = [0; 32];
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// What an agent has reported on its latest stream.
@@ -36,6 +42,8 @@ struct Testimony {
     /// Since when it has not vouched, and since when it has the generation of its report.
     quiet_since: Instant,
     generation_since: Instant,
+    /// When it last had not vouched for a whole lease, on this stream or an earlier one.
+    last_quiet: Instant,
     /// When the last roll call was sent that it has answered, and the order and time of one that it has not.
     answered: Option<Instant>,
     called: Option<(u64, Instant)>,
@@ -50,6 +58,8 @@ pub struct WitnessSets {
     proposed: Option<Vec<WitnessSet>>,
     /// When `sets` last changed.
     changed: Instant,
+    /// By this time all leases have ended that only a retired set has vouched for.
+    retired_leases_end: Instant,
     /// Whether this cluster has recorded them. If not, the ledger may be restored and lack sets and sessions.
     are_own: bool,
     /// Whether a Node that the ledger does not know of may renew a lease by them.
@@ -59,6 +69,8 @@ pub struct WitnessSets {
     identities: HashMap<Name, Identity>,
     /// Since when each member of each generation is known not to run.
     gone: HashMap<(u64, Name), Instant>,
+    /// The members that an operator has barred by a label.
+    barred: BTreeSet<Name>,
     /// The latest time for which a roll call is needed.
     needed: Option<Instant>,
 }
@@ -71,11 +83,13 @@ impl WitnessSets {
             sets: recorded.map(|it| it.sets.clone()).unwrap_or_default(),
             proposed: None,
             changed: now,
+            retired_leases_end: now,
             are_own,
             is_in_doubt: recorded.is_some() && !are_own,
             testimonies: HashMap::new(),
             identities: HashMap::new(),
             gone: HashMap::new(),
+            barred: BTreeSet::new(),
             needed: None,
         }
     }
@@ -94,6 +108,11 @@ impl WitnessSets {
         self.sets.iter().flat_map(|set| &set.members).map(|it| &it.node)
     }
 
+    /// Whether a failover may depend on this Node's answer, now or once the pending proposal commits.
+    pub fn depends_on(&self, node: &Name) -> bool {
+        self.sets.iter().chain(self.proposed.iter().flatten()).flat_map(|set| &set.members).any(|it| it.node == *node)
+    }
+
     /// An agent of this identity runs now, so an earlier boot of its machine does not.
     pub fn note_identity(&mut self, node: &Name, identity: &Identity) {
         self.identities.insert(node.clone(), identity.clone());
@@ -106,7 +125,8 @@ impl WitnessSets {
     /// Takes the part of a heartbeat.
     pub fn hear(&mut self, node: &Name, identity: &Identity, mut report: Option<v1::WitnessReport>, now: Instant) {
         let sets = report.as_mut().map(|it| std::mem::take(&mut it.sets)).unwrap_or_default();
-        sets.iter().filter_map(from_message).for_each(|set| self.heed(set, now));
+        self.learn_sets(sets.iter().filter_map(from_message).collect(), now);
+        let longest = self.sets.iter().map(longest_lease).max().unwrap_or_default();
         let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else {
             // A new agent process restarts its count of vouches.
             let testimony = Testimony {
@@ -116,6 +136,7 @@ impl WitnessSets {
                 report,
                 quiet_since: now,
                 generation_since: now,
+                last_quiet: self.testimonies.get(node).map_or(now, |previous| previous.last_quiet),
                 answered: None,
                 called: None,
                 has_config: false,
@@ -128,52 +149,73 @@ impl WitnessSets {
         let (has_vouched, has_moved_on) = (differs(|it| it.vouches), differs(|it| it.generation));
         it.quiet_since = if has_vouched { now } else { it.quiet_since };
         it.generation_since = if has_moved_on { now } else { it.generation_since };
+        it.last_quiet = if now >= it.quiet_since + longest { now } else { it.last_quiet };
         let received = report.as_ref().map_or(0, |it| it.received);
         it.answered = it.called.take_if(|(number, _)| received >= *number).map(|(_, at)| at).or(it.answered);
         (it.report, it.heard) = (report, now);
     }
 
-    /// A set that an agent has from before this cluster.
-    fn heed(&mut self, set: WitnessSet, now: Instant) {
-        let is_new = self.sets.iter().all(|it| it.generation != set.generation);
-        if is_new && !self.are_own && self.proposed.is_none() && self.sets.len() + 1 < Witnesses::SETS_MAX {
-            self.sets.push(set);
-            self.sets.sort_by_key(|it| it.generation);
-            (self.changed, self.is_in_doubt) = (now, true);
+    /// Adds the sets that an agent has from before this cluster.
+    fn learn_sets(&mut self, reported: Vec<WitnessSet>, now: Instant) {
+        let Some(newest) = reported.iter().map(|it| it.generation).max() else { return };
+        if self.are_own || self.proposed.is_some() {
+            return;
         }
+        // The members of a backup's set may have left long ago. If it is still in use, agents report it.
+        self.sets.retain(|it| it.key == NO_KEY || it.generation > newest);
+        for set in reported {
+            if self.sets.iter().all(|it| it.generation != set.generation) && self.sets.len() + 1 < Witnesses::SETS_MAX {
+                self.sets.push(set);
+                (self.changed, self.is_in_doubt) = (now, true);
+            }
+        }
+        self.sets.sort_by_key(|it| it.generation);
     }
 
     /// Notes which members are gone, and begins roll calls for the Nodes whose leases have ended by `overdue`.
-    /// Returns whether the doubt has ended.
-    pub fn review(&mut self, decided: &Placements, overdue: Option<Instant>, now: Instant) -> bool {
-        let is_gone = |member: &Witness| {
-            let has_rebooted = |it: &Identity| it.machine == member.machine && it.boot != member.boot;
-            // Until the adoption has ended, the rows of Nodes may be those of a backup.
+    /// Returns whether the doubt has ended. It lasts at least until `granted_end`, when earlier leaders' grants end.
+    pub fn review(
+        &mut self,
+        decided: &Placements,
+        overdue: Option<Instant>,
+        granted_end: Instant,
+        now: Instant,
+    ) -> bool {
+        let is_gone = |set: &WitnessSet, member: &Witness| {
+            // Another machine may be a clone that runs beside the member. But a reported set may also name machines
+            // that were reinstalled since, or never existed.
+            let is_successor =
+                |it: &Identity| it.boot != member.boot && (it.machine == member.machine || set.key == NO_KEY);
             let host = decided.nodes.get(&member.node);
-            self.identities.get(&member.node).is_some_and(has_rebooted)
-                || (decided.is_adopted && host.is_none_or(|host| host.uid != member.node_uid || host.is_stopped))
+            self.identities.get(&member.node).is_some_and(is_successor)
+                || host.is_none_or(|host| host.uid != member.node_uid || host.is_stopped || host.is_barred_as_witness())
         };
-        let members = self.sets.iter().flat_map(|set| set.members.iter().map(|member| (set.generation, member)));
-        let gone = members.filter(|(_, it)| is_gone(it)).map(|(generation, it)| (generation, it.node.clone()));
+        let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
+        let gone = members.filter(|(set, it)| is_gone(set, it)).map(|(set, it)| (set.generation, it.node.clone()));
         self.gone = gone.map(|key| (key.clone(), self.gone.get(&key).copied().unwrap_or(now))).collect();
+        // The label is the remedy for an agent that reports falsely, so its testimony must not outweigh it.
+        let is_barred = |node: &Name| decided.nodes.get(node).is_some_and(Host::is_barred_as_witness);
+        self.barred = self.members().filter(|node| is_barred(node)).cloned().collect();
         self.testimonies.retain(|node, it| it.is_open || decided.nodes.contains_key(node));
         self.identities.retain(|node, _| decided.nodes.contains_key(node));
-        let is_cleared = self.is_in_doubt && self.have_cleared(self.changed, now);
+        let doubt_until = self.changed.max(granted_end);
+        let is_cleared = self.is_in_doubt && self.have_cleared(doubt_until, now);
         self.is_in_doubt &= !is_cleared;
-        self.needed = overdue.or(self.is_in_doubt.then_some(self.changed)).map(|it| it.max(self.changed));
+        let doubted = (self.is_in_doubt && now >= doubt_until).then_some(doubt_until);
+        self.needed = overdue.max(doubted).map(|it| it.max(self.changed));
         is_cleared
     }
 
     /// Whether there was a moment from `since` on at which no lease ran that witnesses had renewed.
     pub fn have_cleared(&self, since: Instant, now: Instant) -> bool {
-        let since = since.max(self.changed);
+        let since = since.max(self.changed).max(self.retired_leases_end);
         let spans = |set: &WitnessSet| set.members.iter().filter_map(|it| self.quiet_span(set, it, now)).collect();
         let spans: Vec<Vec<_>> = self.sets.iter().map(spans).collect();
         let is_clear = |moment: Instant| {
             let quiet = |spans: &Vec<RangeInclusive<Instant>>| spans.iter().filter(|it| it.contains(&moment)).count();
             self.sets.iter().zip(&spans).all(|(set, spans)| quiet(spans) >= blocking_quorum(set))
         };
-        spans.iter().flatten().map(|span| since.max(*span.start())).chain([since]).any(is_clear)
+        since <= now && spans.iter().flatten().map(|span| since.max(*span.start())).chain([since]).any(is_clear)
     }
 
     /// The moments at which no lease ran that this member had vouched for.
@@ -188,21 +230,30 @@ impl WitnessSets {
     /// An agent that still reports outweighs an operator's word that its Node is gone. An open stream does not.
     fn source(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<Source<'_>> {
         let testimony = self.testimonies.get(&member.node).filter(|it| it.identity.boot == member.boot);
+        let testimony = testimony.filter(|_| !self.barred.contains(&member.node));
         let gone = self.gone.get(&(set.generation, member.node.clone()));
         let heard = testimony.map(|it| it.heard);
         let gone = gone.filter(|_| heard.is_none_or(|at| now > at + SILENCE));
         gone.map(|since| Source::Gone(heard.unwrap_or(*since).max(*since))).or(testimony.map(Source::Agent))
     }
 
-    /// Whether no majority of a set has been able to vouch for longer than a lease, or ever will be.
-    fn is_retired(&self, set: &WitnessSet, now: Instant) -> bool {
-        let left = set.members.iter().filter_map(|member| match self.source(set, member, now)? {
+    /// When the last lease ends that a set has vouched for. `None` while a majority of it may vouch again.
+    fn last_lease_end(&self, set: &WitnessSet, now: Instant) -> Option<Instant> {
+        let last_vouches = set.members.iter().filter_map(|member| match self.source(set, member, now)? {
             Source::Agent(it) => {
-                it.report.as_ref().is_none_or(|it| it.generation > set.generation).then_some(it.generation_since)
+                let has_left = it.report.as_ref().is_none_or(|it| it.generation > set.generation);
+                has_left.then_some(it.generation_since.min(it.quiet_since))
             }
-            Source::Gone(since) => Some(since),
+            Source::Gone(since) => (now >= since + longest_lease(set)).then_some(since),
         });
-        left.filter(|since| now >= *since + longest_lease(set)).count() >= blocking_quorum(set)
+        let mut ends: Vec<_> = last_vouches.map(|at| at + longest_lease(set)).collect();
+        ends.sort_unstable();
+        blocking_quorum(set).checked_sub(1).map_or(Some(now), |last| ends.get(last).copied())
+    }
+
+    /// Whether an agent that wants to stop is still a member of a set.
+    pub fn has_stopping_member(&self, agents: &BTreeMap<Name, Agent>) -> bool {
+        self.members().any(|node| agents.get(node).is_some_and(Agent::is_stopping))
     }
 
     /// The row that the ledger should have instead. It must be [`recorded`](WitnessSets::recorded) before the next.
@@ -216,19 +267,28 @@ impl WitnessSets {
         blank: &WitnessSet,
         now: Instant,
     ) -> Option<Witnesses> {
-        if self.proposed.is_some() || self.is_in_doubt || now < self.changed + CHANGE_PAUSE {
+        let is_urgent = self.has_stopping_member(agents);
+        if self.proposed.is_some() || self.is_in_doubt || (now < self.changed + CHANGE_PAUSE && !is_urgent) {
+            return None;
+        }
+        // A new set would postpone the clearing of a lease by a roll call.
+        let may_add = self.needed.is_none() || is_urgent;
+        if !may_add && !self.are_own {
             return None;
         }
         let (current, earlier) = self.sets.split_last().map_or((None, &[][..]), |(last, rest)| (Some(last), rest));
-        let mut sets: Vec<_> =
-            earlier.iter().filter(|set| !self.is_retired(set, now)).chain(current).cloned().collect();
-        let members = self.choose(agents, decided, isolated);
-        let fits = |it: &WitnessSet| self.are_own && it.members == members && it.lease == blank.lease;
-        // Members that are dead but not yet lost would be chosen again, and a smaller set of them is harder to clear.
-        let may_add = self.needed.is_none() && sets.len() < Witnesses::SETS_MAX;
-        if may_add && !current.map_or(members.is_empty(), fits) {
-            let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
-            sets.push(WitnessSet { generation, members, ..*blank });
+        // A retired set leaves the ledger at once, because its members may not be there to answer the next leader.
+        // That one waits for a whole lease anyway.
+        let mut sets = Vec::new();
+        for set in earlier {
+            match self.last_lease_end(set, now) {
+                Some(end) => self.retired_leases_end = self.retired_leases_end.max(end),
+                None => sets.push(set.clone()),
+            }
+        }
+        sets.extend(current.cloned());
+        if may_add && sets.len() < Witnesses::SETS_MAX {
+            sets.extend(self.next_set(agents, decided, isolated, blank, now));
         }
         self.proposed = Some(sets).filter(|sets| *sets != self.sets);
         Some(Witnesses { cluster: self.cluster, sets: self.proposed.clone()? })
@@ -241,16 +301,49 @@ impl WitnessSets {
         }
     }
 
-    /// The present members that still serve, and others from the zones that have the fewest.
-    fn choose(&self, agents: &BTreeMap<Name, Agent>, decided: &Placements, isolated: &BTreeSet<Name>) -> Vec<Witness> {
-        let is_candidate = |it: &Testimony| it.report.as_ref().is_some_and(|report| report.is_candidate);
-        let serves = |it: &Witness| {
-            let runs = |agent: &Agent| agent.carries() && agent.wanted.as_ref().is_some_and(|own| own.boot == it.boot);
-            agents.get(&it.node).is_some_and(runs)
-                && self.testimonies.get(&it.node).is_none_or(is_candidate)
-                && decided.nodes.get(&it.node).is_some_and(|host| host.uid == it.node_uid && !host.is_stopped)
-                && !isolated.contains(&it.node)
+    /// The last proposal will never commit.
+    pub fn withdraw_proposal(&mut self) {
+        self.proposed = None;
+    }
+
+    /// The set that is to replace the current one, if that no longer fits.
+    fn next_set(
+        &self,
+        agents: &BTreeMap<Name, Agent>,
+        decided: &Placements,
+        isolated: &BTreeSet<Name>,
+        blank: &WitnessSet,
+        now: Instant,
+    ) -> Option<WitnessSet> {
+        let current = self.sets.last();
+        let fits = |members: &[Witness]| {
+            current.map_or(members.is_empty(), |it| self.are_own && it.members == members && it.lease == blank.lease)
         };
+        let is_eligible = |it: &Witness| self.is_eligible(it, agents, decided) && !isolated.contains(&it.node);
+        if fits(&self.choose(decided, is_eligible)) {
+            return None;
+        }
+        // A member that is silent but not yet lost is no reason for a new set, but must not be in one.
+        let is_heard = |node: &Name| {
+            let is_in_time =
+                |it: &Testimony| now < it.heard + SILENCE || agents.get(node).is_some_and(|it| !it.is_awake());
+            self.testimonies.get(node).is_some_and(|it| it.is_open && is_in_time(it))
+        };
+        let members = self.choose(decided, |it| is_eligible(it) && is_heard(&it.node));
+        let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
+        (!fits(&members)).then_some(WitnessSet { generation, members, ..*blank })
+    }
+
+    fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, decided: &Placements) -> bool {
+        let is_candidate = |it: &Testimony| it.report.as_ref().is_some_and(|report| report.is_candidate);
+        let is_usable = |host: &Host| host.uid == it.node_uid && !host.is_stopped && !host.is_barred_as_witness();
+        agents.get(&it.node).is_some_and(|agent| agent.is_active_in(&it.boot))
+            && self.testimonies.get(&it.node).is_none_or(is_candidate)
+            && decided.nodes.get(&it.node).is_some_and(is_usable)
+    }
+
+    /// The present members that still serve, and others from the zones that have the fewest.
+    fn choose(&self, decided: &Placements, serves: impl Fn(&Witness) -> bool) -> Vec<Witness> {
         let present = self.sets.last().into_iter().flat_map(|set| &set.members);
         let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();
         let zone = |it: &Witness| decided.nodes.get(&it.node).and_then(|host| host.labels.get(ZONE));
@@ -262,7 +355,7 @@ impl WitnessSets {
                 Some(Witness { node: node.clone(), node_uid: decided.nodes.get(node)?.uid.clone(), machine, boot })
             });
             let rank = |it: &Witness| (members.iter().filter(|other| zone(other) == zone(it)).count(), it.node.clone());
-            let Some(next) = others.filter(serves).min_by_key(rank) else { break };
+            let Some(next) = others.filter(&serves).min_by_key(rank) else { break };
             members.push(next);
         }
         if members.len() < MEMBERS_MIN { Vec::new() } else { members }
@@ -290,11 +383,14 @@ impl WitnessSets {
     pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder, now: Instant) {
         let is_to_call = self.is_to_call(node, now);
         order.report_now |= is_to_call;
+        let is_retiring = self.sets.len() > 1 && self.depends_on(node);
         let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else { return };
         it.called = it.called.or(is_to_call.then_some((order.number, now)));
         if let Some(current) = self.sets.last().filter(|_| self.are_own && it.report.is_some())
             && !std::mem::replace(&mut it.has_config, true)
         {
+            // Its report of the new generation retires the earlier sets.
+            order.report_now |= is_retiring;
             let key_of = |member: &Witness| derive_key(&current.key, &member.node);
             let own = current.members.iter().find(|member| member.node == *node && member.boot == it.identity.boot);
             order.witnesses = Some(v1::WitnessConfig {
@@ -305,19 +401,34 @@ impl WitnessSets {
         }
     }
 
-    /// What an operator can do while a lease cannot be cleared.
-    pub fn remedy(&self, now: Instant) -> String {
-        let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
-        let is_silent = |source: Option<Source>| {
-            source.is_none_or(|it| matches!(it, Source::Agent(it) if !it.is_open || it.called.is_some_and(|(_, at)| now > at + SILENCE)))
-        };
-        let silent: BTreeSet<_> =
-            members.filter(|(set, it)| is_silent(self.source(set, it, now))).map(|(_, it)| &*it.node).collect();
-        if silent.is_empty() {
-            return "the witnesses have just renewed a lease".to_owned();
+    /// Why no lease can be cleared, with the remedy. `None` if a blocking quorum of each set responds.
+    pub fn blocker(&self, now: Instant) -> Option<String> {
+        let mut unresponsive = BTreeSet::new();
+        for set in &self.sets {
+            let failing: Vec<_> = set.members.iter().filter(|it| !self.is_responsive(set, it, now)).collect();
+            if set.members.len() - failing.len() < blocking_quorum(set) {
+                unresponsive.extend(failing.into_iter().map(|it| &*it.node));
+            }
         }
-        let silent = Vec::from_iter(silent).join(", ");
-        format!("too few witnesses respond: if {silent} will not return, power off and `holdfast node fence` each")
+        let nodes = Some(Vec::from_iter(unresponsive)).filter(|it| !it.is_empty())?.join(", ");
+        Some(format!(
+            "too few witnesses respond: if {nodes} will not return, power off and `holdfast node fence` each; for a \
+             Node that stays up, stop its agent and run `kubectl label node NODE {NO_WITNESS_LABEL}=true`"
+        ))
+    }
+
+    /// Whether a member would help to clear a lease that ended now.
+    fn is_responsive(&self, set: &WitnessSet, member: &Witness, now: Instant) -> bool {
+        match self.source(set, member, now) {
+            None => false,
+            Some(Source::Gone(_)) => true,
+            Some(Source::Agent(it)) => {
+                it.is_open
+                    && now < it.heard + longest_lease(set)
+                    && now < it.last_quiet + longest_lease(set) + VOUCHING_MAX
+                    && it.called.is_none_or(|(_, at)| now <= at + SILENCE)
+            }
+        }
     }
 }
 
@@ -350,7 +461,7 @@ fn to_message(set: &WitnessSet) -> v1::WitnessSet {
     }
 }
 
-/// `None` for a set that no leader can have made. Its key is not needed, because it never becomes current.
+/// `None` for a set that no leader can have made.
 fn from_message(set: &v1::WitnessSet) -> Option<WitnessSet> {
     let member = |it: &v1::witness_set::Member| {
         let [node, node_uid, machine, boot] =
@@ -359,6 +470,8 @@ fn from_message(set: &v1::WitnessSet) -> Option<WitnessSet> {
         fits.then_some(Witness { node, node_uid, machine, boot })
     };
     let members: Vec<_> = set.members.iter().map(member).collect::<Option<_>>()?;
-    let fits = members.len() <= WitnessSet::MEMBERS_MAX && set.lease_ms <= millis(LEASE_MAX);
-    fits.then_some(WitnessSet { generation: set.generation, lease: set.lease_ms, key: [0; 32], members })
+    let fits = (members.is_empty() || (MEMBERS_MIN..=WitnessSet::MEMBERS_MAX).contains(&members.len()))
+        && set.lease_ms <= millis(LEASE_MAX)
+        && set.generation <= GENERATION_MAX;
+    fits.then_some(WitnessSet { generation: set.generation, lease: set.lease_ms, key: NO_KEY, members })
 }

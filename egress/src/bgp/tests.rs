@@ -99,7 +99,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
     decided.nodes.remove("new");
     assert!(!bgp.review(&decided, |_| false));
     let mut old = Agent::new(None, now);
-    old.open(Identity::default());
+    old.open(Identity::default(), false);
     old.hear(v1::NodeReport { lease: 1, ..v1::NodeReport::default() }, &OPTIONS, false, now);
     let mut agents = BTreeMap::from([(Name::from("old"), old)]);
     let rows = exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now);

@@ -11,6 +11,7 @@ use holdfast_statemachine::attachment::PutAgent;
 use super::Term;
 use crate::explain::Explainer;
 use crate::lease::{Agent, IDLE, Identity, millis};
+use crate::placements::Host;
 use crate::recorder::Rows;
 use crate::streams::{Event, Hello, Responses};
 use crate::topology::{Portion, Sent};
@@ -97,10 +98,6 @@ impl Term {
 
     /// Accepts or refuses this Node's pending stream, if it has one.
     pub(super) fn welcome(&mut self, node: &Name) {
-        // Until the first listing is in the ledger, every Node is unknown. Refused agents would keep reconnecting.
-        if !self.decided.is_adopted && !self.knows(node) {
-            return;
-        }
         if let Some((hello, stream, responses)) = self.unwelcomed.remove(node).filter(|it| !it.2.is_closed()) {
             let welcome = self.open(hello, stream, &responses).map_err(|why| refused(&why));
             drop(responses.try_send(welcome.map(|it| response(Response::Welcome(it)))));
@@ -145,13 +142,19 @@ impl Term {
                 *deadline = now;
             }
         }
-        if report.witness.is_some() {
+        if let Some(witness) = &mut report.witness {
+            if self.decided.nodes.get(&node).is_some_and(Host::is_barred_as_witness) {
+                witness.sets.clear();
+            }
             self.routes.note_applied(&node, report.applied);
         } else {
             self.health.retain(|other| *other != node);
         }
         self.routes.set_old_agent(&node, report.witness.is_none());
         self.routes.adopt(&node, std::mem::take(&mut report.routes));
+        if report.obeyed == 0 && report.health.is_some() {
+            self.routes.note_complete_report(&node);
+        }
         if let Some(stream) = self.streams.get_mut(&node) {
             stream.topology.hear(&report.topology_digests);
         }

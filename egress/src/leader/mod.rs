@@ -22,7 +22,7 @@ use crate::features::{Feature, Needs};
 use crate::health::Health;
 use crate::lease::{Agent, millis};
 use crate::placements::{Item, Place, Placements};
-use crate::recorder::{Recorder, Rows};
+use crate::recorder::{Proposal, Recorder, Rows};
 use crate::routes::{Exit, Routes, Sources};
 use crate::sessions::{AddressState, Sessions};
 use crate::status::{AddressStates, Gateway};
@@ -75,7 +75,8 @@ pub struct Term {
 }
 
 impl Term {
-    /// It does nothing until it is run.
+    /// It does nothing until it is run. The ledger's adoption must be complete: before that, a restored ledger has the
+    /// Egresses of its backup.
     pub fn new(node: Node, number: u64, gateway: Arc<Gateway>) -> Term {
         let cluster_id = node.cluster().map_or(0, |id| id.0);
         node.clone().read(|ledger| {
@@ -128,7 +129,10 @@ impl Term {
                 Some(event) = events.recv() => self.take(event),
                 Some(update) = updates.recv() => self.update(update),
                 Ok(()) = revisions.changed() => {}
-                Some(rows) = self.recorder.recorded() => self.note_recorded(rows),
+                Some((rows, proposal)) = self.recorder.next_result() => match proposal {
+                    Proposal::Committed => self.note_recorded(rows),
+                    Proposal::Refused => self.note_refused(rows),
+                },
                 _ = ticks.tick() => {}
             }
             // All that was received before now is heard before anybody is lost.
@@ -146,6 +150,7 @@ impl Term {
                 ticked = now;
             }
             if !leads {
+                self.gateway.set_failover_blocker(None);
                 continue;
             }
             let newest = *revisions.borrow_and_update();
@@ -160,6 +165,9 @@ impl Term {
             }
             if is_tick {
                 self.serve_unwatched();
+                if self.sessions.witnesses.has_stopping_member(&self.sessions.agents) {
+                    self.record_witnesses(now);
+                }
             }
             self.due.append(&mut self.sessions.due);
             if self.shown.has_begun() {
@@ -223,7 +231,7 @@ impl Term {
         let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|it| !it.takes()));
         let is_early =
             || self.began.elapsed() < FIRST_SESSIONS && self.decided.addresses.iter().any(|it| waits(&it.place));
-        if self.liveness == Liveness::Kubelet && (!self.decided.is_adopted || is_early()) {
+        if self.liveness == Liveness::Kubelet && is_early() {
             return Liveness::Kubelet;
         }
         self.gateway.options.liveness
@@ -231,11 +239,16 @@ impl Term {
 
     /// Does what depends on the time alone.
     fn review(&mut self, now: Instant) {
-        let Sessions { agents, witnesses, .. } = &mut self.sessions;
-        self.health.retain(|node| agents.get(node).is_some_and(Agent::is_leased));
+        self.health.retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
         self.has_changed |= self.has_deferred_change || self.health.has_faults();
         self.has_changed |= self.bgp.review(&self.decided, |node| self.health.of(node).is_some());
-        if self.decided.has_version_2 && self.decided.is_adopted {
+        self.gateway.set_failover_blocker(self.sessions.failover_blocker(now));
+        self.record_witnesses(now);
+    }
+
+    fn record_witnesses(&mut self, now: Instant) {
+        if self.decided.has_version_2 {
+            let Sessions { agents, witnesses, .. } = &mut self.sessions;
             let generation = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
             let (lease, key) = (millis(self.gateway.options.lease), rand::random());
             let blank = WitnessSet { generation, lease, key, members: Vec::new() };
@@ -282,6 +295,16 @@ impl Term {
             }
             Rows::Witnesses => self.sessions.witnesses.recorded(Instant::now()),
             Rows::Exclusions => self.read_ledger(),
+        }
+        self.has_changed = true;
+    }
+
+    /// An entry that would end a session must not keep a Node from its lease while nothing can fail over.
+    fn note_refused(&mut self, rows: Rows) {
+        match rows {
+            Rows::Sessions => self.sessions.withdraw_proposal(),
+            Rows::Witnesses => self.sessions.witnesses.withdraw_proposal(),
+            Rows::Exclusions => {}
         }
         self.has_changed = true;
     }
@@ -339,5 +362,11 @@ impl Term {
             .and_then(|pool| self.health.why_unfit(node, pool, now))
             .or_else(|| self.routes.too_old(&it.egress, None))
             .or_else(|| others.find_map(cut_off))
+    }
+}
+
+impl Drop for Term {
+    fn drop(&mut self) {
+        self.gateway.set_failover_blocker(None);
     }
 }

@@ -17,7 +17,7 @@ fn pod_ip(number: u8) -> IpAddr {
 fn pod(node: &str, default: Option<&str>, scoped: Option<&str>) -> PodAddress {
     let cidrs = vec!["198.18.0.0/15".parse().expect("a CIDR")];
     let by_destination = scoped.map(|egress| (Some(Name::from(egress)), cidrs)).into_iter().collect();
-    PodAddress { node: node.into(), uid: "u".into(), egress: default.map(Name::from), by_destination }
+    PodAddress { node: node.into(), uid: "u".into(), egress: default.map(Name::from), by_destination, is_orphan: false }
 }
 
 fn exit(number: u8, node: &str) -> Exit {
@@ -289,5 +289,33 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
             assert!(repeated == 0 || !(4..9).contains(&step), "only what has changed is sent");
             world.check(&before);
         }
+    }
+}
+
+#[test]
+fn an_orphan_keeps_the_egress_that_its_node_reports_and_is_dropped_while_nobody_knows_it() {
+    let mut before = Routes::default();
+    before.set_sources([("e".into(), vec![exit(1, "b")])].into());
+    before.set_pod(pod_ip(1), Some(pod("a", Some("e"), None)));
+    let reported = order(&mut before, "a").routes;
+    for is_listed_first in [false, true] {
+        let mut routes = Routes::default();
+        let list = |routes: &mut Routes| {
+            routes.begin_listing();
+            for (number, node) in [(1, "a"), (2, "a"), (3, "c")] {
+                routes.set_pod(pod_ip(number), Some(PodAddress { is_orphan: true, ..pod(node, None, None) }));
+            }
+        };
+        if is_listed_first {
+            list(&mut routes);
+        }
+        routes.adopt(&"a".into(), reported.clone());
+        routes.note_complete_report(&"a".into());
+        routes.set_sources([("e".into(), vec![exit(1, "b")])].into());
+        list(&mut routes);
+        routes.settle();
+        let seen = [1, 2, 3].map(|number| routes.route(pod_ip(number)).map(|it| (it.selected, it.source)));
+        let expected = [(true, "192.0.2.1"), (false, ""), (true, "")];
+        assert_eq!(seen, expected.map(|(selected, source)| Some((selected, source.to_owned()))));
     }
 }

@@ -3,16 +3,19 @@
 //! A simulated witness grants every renewal request, because safety must not depend on when it does.
 
 mod idle;
+mod operations;
 
 use std::collections::VecDeque;
 
+use holdfast_statemachine::command::Selector;
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::witness::{WitnessSet, Witnesses};
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::placements::Host;
+use crate::placements::{Host, NO_WITNESS_LABEL, Pool};
 
 const LEASE: Duration = Duration::from_secs(3);
 const LAST_LEASE: Duration = Duration::from_secs(20);
@@ -27,8 +30,12 @@ const OPTIONS: GatewayOptions = GatewayOptions {
 
 /// A Node's kernel and agent. Two machines have the name `n0`.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Machine {
     name: Name,
+    /// How often it has been rebooted, and reinstalled.
+    boots: u32,
+    installs: u32,
     carried: Vec<v1::CarriedAddress>,
     lease_end: Option<Instant>,
     /// When each lease was armed.
@@ -36,6 +43,7 @@ struct Machine {
     received: u64,
     obeyed: u64,
     is_stopping: bool,
+    has_farewell: bool,
     /// Until when it need not send a heartbeat.
     idle_until: Option<Instant>,
     /// Whether the present leader listens to its stream.
@@ -84,8 +92,7 @@ impl World {
             Item { egress: "e".into(), address, pool: None, place: Place::Nowhere, assignment, at: 0 }
         };
         let nodes = names.iter().map(|name| (name.clone(), Host { is_ready: true, ..Host::default() })).collect();
-        let decided =
-            Placements { addresses: (0..4).map(address).collect(), nodes, is_adopted: true, ..Placements::default() };
+        let decided = Placements { addresses: (0..4).map(address).collect(), nodes, ..Placements::default() };
         let machines =
             names.into_iter().map(|name| Machine { name, is_candidate: has_witnesses, ..Machine::default() }).collect();
         let leader = Sessions::new(OPTIONS, [], WitnessSets::new(1, None, now), now);
@@ -112,8 +119,9 @@ impl World {
     }
 
     fn connect(&mut self, at: usize) {
-        let name = self.machines[at].name.clone();
-        let identity = Identity { machine: format!("machine{at}").into(), boot: format!("boot{at}").into() };
+        let Machine { ref name, boots, installs, .. } = self.machines[at];
+        let (name, machine) = (name.clone(), format!("machine{at}.{installs}").into());
+        let identity = Identity { machine, boot: format!("boot{at}.{boots}").into() };
         self.leader.witnesses.note_identity(&name, &identity);
         if self.leader.open(&name, identity, self.now) {
             self.machines.iter_mut().filter(|it| it.name == name).for_each(|it| it.is_heard = false);
@@ -127,10 +135,11 @@ impl World {
     fn beat(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         machine.armed.push(self.now);
+        let is_leased = machine.obeyed == 0 && machine.lease_end > Some(self.now);
         machine.reports.push_back(v1::NodeReport {
             lease: u32::try_from(machine.armed.len()).expect("few"),
             obeyed: machine.obeyed,
-            carried: machine.carried.clone(),
+            carried: machine.carried.iter().map(|it| v1::CarriedAddress { is_leased, ..it.clone() }).collect(),
             last_lease_ms: machine.is_stopping.then_some(LAST_LEASE.as_secs() * 1000),
             witness: Some(v1::WitnessReport {
                 is_candidate: machine.is_candidate,
@@ -211,6 +220,7 @@ impl World {
             machine.obeyed = order.number;
         }
         if order.lease != 0 {
+            machine.has_farewell = order.farewell;
             let length = if order.farewell { LAST_LEASE } else { LEASE };
             machine.lease_end = Some(machine.armed[order.lease as usize - 1] + length.mul_f64(1.03));
         }
@@ -254,7 +264,7 @@ impl World {
     }
 
     /// These machines work well for so many heartbeats, and the others are silent.
-    fn run(&mut self, machines: std::ops::Range<usize>, heartbeats: usize) -> Vec<AddressState> {
+    fn run(&mut self, machines: impl IntoIterator<Item = usize> + Clone, heartbeats: usize) -> Vec<AddressState> {
         for _ in 0..heartbeats {
             self.now += Duration::from_millis(500);
             for at in machines.clone() {
@@ -419,15 +429,33 @@ fn a_node_that_does_not_give_an_address_up_loses_it_however_often_it_connects() 
 fn no_lease_is_granted_before_the_ledger_has_it() {
     let mut world = World::new(false);
     world.connect(0);
-    for is_stopping in [false, true] {
-        world.machines[0].is_stopping = is_stopping;
+    let answer = |world: &mut World| {
         world.beat(0);
         world.deliver(0);
         world.lead();
-        assert_eq!(world.machines[0].orders, []);
-        world.commit();
-        world.lead();
-        let order = world.machines[0].orders.pop_front().expect("it is answered now");
-        assert_eq!((order.lease != 0, order.farewell), (true, is_stopping));
-    }
+        world.machines[0].orders.pop_back().map(|order| (order.lease != 0, order.farewell))
+    };
+    assert_eq!(answer(&mut world), None);
+    world.commit();
+    assert_eq!(answer(&mut world), Some((true, false)));
+    world.machines[0].is_stopping = true;
+    assert_eq!(answer(&mut world), Some((true, false)), "the ledger covers only the usual lease");
+    world.commit();
+    assert_eq!(answer(&mut world), Some((true, true)));
+}
+
+#[test]
+fn a_node_gets_its_session_back_if_the_ledger_could_not_end_it() {
+    let mut world = World::new(false);
+    world.place(0, 0);
+    world.run(0..1, 4);
+    world.now += LEASE * 2;
+    world.lead();
+    assert_eq!(world.entry.take(), Some(vec![("n0".into(), None)]));
+    world.connect(0);
+    world.beat(0);
+    world.deliver(0);
+    world.leader.withdraw_proposal();
+    assert_eq!(world.lead()[0].node(), Some(&"n0".into()));
+    assert!(world.machines[0].orders.iter().any(|order| order.lease != 0));
 }

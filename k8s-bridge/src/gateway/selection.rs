@@ -24,6 +24,8 @@ pub struct PodAddress {
     pub egress: Option<Name>,
     /// The destinations that have another Egress, or none.
     pub by_destination: ByDestination,
+    /// Whether the Pod was deleted before this leader could read its labels. Then its Egresses are unknown.
+    pub is_orphan: bool,
 }
 
 /// A Pod that has a Node and a network of its own.
@@ -39,6 +41,8 @@ pub struct RunningPod {
     pub node: Name,
     /// The addresses in its status.
     pub addresses: Vec<IpAddr>,
+    /// Whether its kubelet is about to create a sandbox, which may get other addresses.
+    pub lacks_sandbox: bool,
     /// Whether its deletion was asked for.
     pub is_terminating: bool,
     /// When it was created, in seconds since the Unix epoch.
@@ -65,6 +69,8 @@ pub struct Selection {
     /// The Pod to which an address is attached, and the reverse.
     attached: HashMap<IpAddr, Name>,
     attached_to: BTreeSet<(Name, IpAddr)>,
+    /// The Node of each attachment whose Pod the first list did not have.
+    orphans: HashMap<IpAddr, Name>,
     /// The sum of all changes that were taken, and the addresses for which it may be out of date.
     named: BTreeMap<IpAddr, PodAddress>,
     dirty: BTreeSet<IpAddr>,
@@ -124,6 +130,7 @@ impl Selection {
             return;
         }
         self.dirty.insert(address);
+        self.orphans.remove(&address);
         if let Some(former) = self.attached.remove(&address) {
             self.attached_to.remove(&(former.clone(), address));
             if self.members.get(&former).is_some_and(|member| member.is_deleted) {
@@ -136,6 +143,13 @@ impl Selection {
             self.recount(&uid);
             self.attached.insert(address, uid);
         }
+    }
+
+    /// Names the attached addresses whose Pods are unknown although all are listed. Their containers may still run.
+    pub(super) fn find_orphans(&mut self, node_of: impl Fn(IpAddr) -> Option<Name>) {
+        let unknown = self.attached.iter().filter(|(_, uid)| !self.members.contains_key(*uid));
+        self.orphans = unknown.filter_map(|(address, _)| Some((*address, node_of(*address)?))).collect();
+        self.dirty.extend(self.orphans.keys());
     }
 
     /// What has changed since the last call, by ascending address. An address with `None` is no longer named.
@@ -200,14 +214,27 @@ impl Selection {
 
     fn resolve(&self, address: IpAddr) -> Option<PodAddress> {
         let uid = self.owner(address)?;
-        let Member { pod, group, .. } = self.members.get(uid)?;
+        let Some(Member { pod, group, .. }) = self.members.get(uid) else {
+            let node = self.orphans.get(&address)?.clone();
+            return Some(PodAddress { node, uid: runtime_uid(uid).into(), is_orphan: true, ..PodAddress::default() });
+        };
         let Winners { default, by_destination } = self.groups.selecting(group)?.winners(address);
         let (egress, by_destination) = (default.clone(), by_destination.clone());
-        Some(PodAddress { node: pod.node.clone(), uid: runtime_uid(uid).into(), egress, by_destination })
+        Some(PodAddress {
+            node: pod.node.clone(),
+            uid: runtime_uid(uid).into(),
+            egress,
+            by_destination,
+            is_orphan: false,
+        })
     }
 
+    /// A restored ledger may have an attachment that ended long ago, so an orphan yields to a Pod's status.
     fn owner(&self, address: IpAddr) -> Option<&Name> {
-        self.attached.get(&address).or_else(|| self.claimant(address))
+        match self.attached.get(&address) {
+            Some(uid) if self.members.contains_key(uid) || !self.orphans.contains_key(&address) => Some(uid),
+            orphan => self.claimant(address).or(orphan),
+        }
     }
 
     /// Of the Pods whose status shows an address, one that is not terminating has it, and then the newest.
@@ -241,7 +268,8 @@ impl Selection {
         let member = self.members.get(uid).filter(|member| !member.is_deleted);
         let selected = member.and_then(|Member { pod, group, .. }| {
             let egresses = self.groups.selecting(group).filter(|it| !it.applied.is_empty())?.applied.clone();
-            let is_awaited = !pod.is_terminating && pod.addresses.is_empty() && self.attachments(uid).next().is_none();
+            let may_get_address = pod.addresses.is_empty() || pod.lacks_sandbox;
+            let is_awaited = !pod.is_terminating && may_get_address && self.attachments(uid).next().is_none();
             Some(SelectedPod { egresses, awaited_on: is_awaited.then(|| pod.node.clone()) })
         });
         self.counts.put(uid, selected);

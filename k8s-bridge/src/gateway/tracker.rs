@@ -89,9 +89,10 @@ impl<L: Ledger> Tracker<L> {
         let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.subscribed());
         let mut services = service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would take the Services' networks away for a moment.
-        let mut services_were_tried = false;
+        let (mut services_were_tried, mut has_sent) = (false, false);
         let (explainer, mut requests) = mpsc::channel(REQUESTS_MAX);
-        let mut after = self.read_ledger().await;
+        let began = self.read_ledger().await;
+        let mut after = began;
         loop {
             let mut batch = Vec::new();
             let counts_at = self.rate_limit.next();
@@ -111,17 +112,35 @@ impl<L: Ledger> Tracker<L> {
                 Ok(()) = subscribed.changed() => {}
             }
             // The ledger goes first, or a deleted Pod could be forgotten before its attachment is known.
-            let now = *revision.borrow_and_update();
+            revision.mark_unchanged();
+            let (now, is_importing) = self.ledger.read(|ledger| {
+                (ledger.tables().clock().revision, ledger.tables().adoption().is_some_and(|row| !row.complete))
+            });
             after = self.read_changes(after, now).await;
             for sighting in batch {
                 self.note(sighting);
                 consume_budget().await;
             }
-            if services_were_tried && self.unlisted.is_empty() {
+            // Until its import ends, a restored ledger has the selectors of its backup.
+            if services_were_tried && self.unlisted.is_empty() && !is_importing {
+                if !std::mem::replace(&mut has_sent, true) {
+                    self.find_orphans(began);
+                }
                 self.share(&explainer);
                 self.send();
             }
         }
+    }
+
+    /// The Pod of an attachment that is newer than the session may just not have been seen yet.
+    fn find_orphans(&mut self, began: Revision) {
+        let node_of = |address| {
+            self.ledger.read(|ledger| {
+                let mut older = ledger.attachments_of(address).filter(|(_, row)| row.stamp.revision <= began);
+                older.next().map(|(id, _)| id.node.clone())
+            })
+        };
+        self.selection.find_orphans(node_of);
     }
 
     /// Passes on the numbers of selected Pods: to queries at once, and to the status of Egresses with a rate limit.
@@ -299,6 +318,7 @@ impl<L: Ledger> Tracker<L> {
             name: pod.metadata.name.clone(),
             node,
             addresses: pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect(),
+            lacks_sandbox: pod.status.lacks_sandbox,
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
             created: created_at(&pod.metadata),
         };

@@ -24,7 +24,7 @@ pub struct Update {
     /// The cluster, if it has changed or the update is whole.
     pub cluster: Option<Cluster>,
     /// Whether a Node awaits a Pod: one that an Egress selects, is neither finished nor being deleted, and has no address
-    /// yet. It lists the Nodes for which that has changed, or in a whole update all for which it is true.
+    /// or no sandbox. It lists the Nodes for which that has changed, or in a whole update all for which it is true.
     pub awaited: Vec<(Name, bool)>,
 }
 

@@ -1,7 +1,7 @@
 //! `v1` Pod.
 
 use holdfast_statemachine::Name;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::ObjectMeta;
 use super::metadata::null_is_default;
@@ -43,6 +43,21 @@ pub struct PodStatus {
     /// The addresses that it has, as the kubelet reports them.
     #[serde(default, rename = "podIPs", deserialize_with = "null_is_default")]
     pub pod_ips: Vec<PodIp>,
+    /// Whether its condition `PodReadyToStartContainers` is false.
+    #[serde(default, rename = "conditions", deserialize_with = "lacks_sandbox")]
+    pub lacks_sandbox: bool,
+}
+
+/// Reads the one condition that matters, so that changes of the others make no new version of a Pod.
+fn lacks_sandbox<'de, D: Deserializer<'de>>(conditions: D) -> Result<bool, D::Error> {
+    #[derive(Deserialize)]
+    struct Condition {
+        r#type: Option<Name>,
+        status: Option<Name>,
+    }
+    let conditions: Vec<Condition> = null_is_default(conditions)?;
+    let sandbox = conditions.iter().find(|it| it.r#type.as_deref() == Some("PodReadyToStartContainers"));
+    Ok(sandbox.is_some_and(|it| it.status.as_deref() == Some("False")))
 }
 
 /// One item of `status.podIPs`.

@@ -53,12 +53,18 @@ struct Listed {
 }
 
 impl<L: Ledger> Reconciler<L> {
-    /// Finds what the ledger records of a lane's objects that the first lists do not show. They are queued as unproven.
-    pub fn sweep(&self, lane: Lane) {
+    /// The objects that the ledger records, and that the lists do not show.
+    pub(crate) fn unlisted(&self) -> Vec<Key> {
         let nothing = BTreeMap::new();
         let recorded = self.ledger.read(|ledger| translate::gone(ledger.tables(), &Source::Kubernetes, &nothing));
-        let keys = recorded.iter().map(|(object, _)| Key::of(object)).filter(|key| Lane::of(key.kind) == lane);
-        let missing: Vec<Key> = keys.filter(|key| self.objects.cache.uid(key).is_none()).collect();
+        let keys = recorded.iter().map(|(object, _)| Key::of(object));
+        keys.filter(|key| self.objects.cache.uid(key).is_none()).collect()
+    }
+
+    /// Queues a lane's unlisted objects as unproven.
+    pub fn sweep(&self, lane: Lane) {
+        let mut missing = self.unlisted();
+        missing.retain(|key| Lane::of(key.kind) == lane);
         if !missing.is_empty() {
             info!(lane = lane.name(), objects = missing.len(), "checking whether unlisted objects were deleted");
             self.unproven.add_all(missing);
@@ -79,7 +85,7 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Releases what these objects held if they are gone. The others are queued again.
-    pub(super) async fn release_if_gone(&self, keys: Vec<Key>) -> Result<(), Deposed> {
+    pub(crate) async fn release_if_gone(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let listed = self.list_pods(&keys).await;
         let objects: Vec<ObjectId> = keys.iter().flat_map(|key| self.recorded_as(key)).collect();
         let asked = stream::iter(objects).map(|object| self.proof_of_absence(object, &listed));

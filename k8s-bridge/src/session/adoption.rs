@@ -89,6 +89,7 @@ impl<L: Ledger> Adoption<L> {
         }
         if is_restored {
             self.overrule(items, &mut passed_over).await?;
+            self.delete_vanished_egresses(reconciler).await?;
             // Ranges that a pool kept only for the claims are leaving again.
             self.update_pools().await?;
         } else {
@@ -204,6 +205,22 @@ impl<L: Ledger> Adoption<L> {
             }
         }
         Ok(gone)
+    }
+
+    /// The gateway resumes when the adoption ends. By then no Egress of the backup may select the Pods of another.
+    async fn delete_vanished_egresses(&self, reconciler: &Reconciler<L>) -> Result<(), Deposed> {
+        for failures in 0.. {
+            let mut vanished = reconciler.unlisted();
+            vanished.retain(|key| key.kind == Kind::Egress);
+            if vanished.is_empty() {
+                break;
+            }
+            if failures > 0 {
+                sleep(pause(failures)).await;
+            }
+            reconciler.release_if_gone(vanished).await?;
+        }
+        Ok(())
     }
 
     /// Adopts claims into a restored ledger. What is in use is first taken from whoever else holds it there.

@@ -65,6 +65,9 @@ impl Claims {
 
     /// Ends the claims that are no longer assigned. Returns the addresses whose connections are to be handed over.
     pub fn release(&mut self, orders: &DesiredState) -> BTreeSet<IpAddr> {
+        for (address, assignment) in orders.assignments.iter().filter(|(_, it)| it.is_continued) {
+            self.all.entry(*address).and_modify(|claim| claim.epoch = assignment.epoch);
+        }
         let has_ended = |address: &IpAddr, claim: &mut Claim| {
             orders.has_assignments && orders.assignments.get(address).is_none_or(|it| it.epoch != claim.epoch)
         };

@@ -351,6 +351,11 @@ impl LeaderSession {
         for (address, &epoch) in self.fence.carried().iter().filter(|(address, _)| !known.contains(*address)) {
             report.carried.push(v1::CarriedAddress { address: address.to_string(), epoch, ..Default::default() });
         }
+        if !stream.has_granted && self.fence.is_leased() {
+            for it in &mut report.carried {
+                it.is_leased = it.address.parse().is_ok_and(|address| self.fence.carried().contains_key(&address));
+            }
+        }
         let last = self.stopping.zip(self.fence.lengths()).map(|((_, last), lengths)| last.min(lengths.restart));
         report.last_lease_ms = last.map(|last| u64::try_from(last.as_millis()).unwrap_or(u64::MAX));
         report.applied = if standing.applied.stream == stream.received.stream { standing.applied.number } else { 0 };

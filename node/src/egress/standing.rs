@@ -77,7 +77,8 @@ impl Reporter {
         let carried = claims.all.iter().map(|(address, claim)| {
             let Count { packets, bytes } = readings.sent.get(address).map(|(_, count)| *count).unwrap_or_default();
             let (realised, obstacle) = (claim.is_carried(), claim.obstacle.clone().unwrap_or_default());
-            v1::CarriedAddress { address: address.to_string(), epoch: claim.epoch, realised, obstacle, packets, bytes }
+            let (address, epoch) = (address.to_string(), claim.epoch);
+            v1::CarriedAddress { address, epoch, realised, obstacle, packets, bytes, is_leased: false }
         });
         self.next.report.carried = carried.collect();
         // kube-proxy puts the addresses of all Services on a dummy link.

@@ -282,7 +282,9 @@ impl<R: Replica> Service for ClusterService<R> {
         let store = self.replica.store();
         // Digest, index and revision are of the same entry, so that replicas can be compared.
         let meta = store.meta();
-        let warnings = warnings(&status);
+        let mut warnings = warnings(&status);
+        let blocker = self.kubernetes.as_ref().and_then(|it| it.gateway.as_ref()?.failover_blocker());
+        warnings.extend(blocker.map(|why| format!("egress IPs cannot fail over, because {why}")));
         let (ledger_time, kubernetes) = store.read(|ledger| {
             let kubernetes = self.kubernetes.as_ref().map(|bridge| bridge.status(ledger.tables().adoption()));
             (ledger.tables().clock().time, kubernetes)

@@ -60,6 +60,9 @@ impl GatewayService {
 
     /// Asks the task of the term.
     async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<Option<T>>) -> Event) -> Result<T, Status> {
+        if !self.node.read(is_adopted) {
+            return Err(unavailable("the gateway waits for the import of existing allocations", None));
+        }
         let term = self.leading.borrow().clone().ok_or_else(|| unavailable("this replica is not the leader", None))?;
         let (asked, answer) = oneshot::channel();
         drop(term.send(question(asked)).await);
@@ -71,9 +74,14 @@ async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<
     let mut leadership = node.leadership();
     while let Ok(Some(term)) = leadership.wait_for(Option::is_some).await.map(|term| *term) {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let (begin, mut has_begun) = watch::channel(false);
         let work = async {
             match &gateway {
-                Some(gateway) => Term::new(node.clone(), term, gateway.clone()).run(events).await,
+                Some(gateway) => {
+                    await_adoption(&node).await;
+                    begin.send_replace(true);
+                    Term::new(node.clone(), term, gateway.clone()).run(events).await;
+                }
                 // The sessions stay in the ledger, because their leases may still run.
                 None if node.read(Ledger::liveness) != Liveness::Kubelet => {
                     let put = PutSessions { liveness: Liveness::Kubelet, sessions: Vec::new() };
@@ -86,11 +94,14 @@ async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<
         let until_over = async {
             loop {
                 let leads = *leadership.borrow_and_update();
-                leading.send_replace((leads == Some(term)).then(|| sender.clone()));
+                leading.send_replace((*has_begun.borrow_and_update() && leads == Some(term)).then(|| sender.clone()));
                 if leads != Some(term) && (leads.is_some() || node.status().await.term > term) {
                     return;
                 }
-                drop(timeout(TERM_CHECK, leadership.changed()).await);
+                tokio::select! {
+                    _ = timeout(TERM_CHECK, leadership.changed()) => {}
+                    _ = has_begun.changed() => {}
+                }
             }
         };
         tokio::select! {
@@ -98,6 +109,20 @@ async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<
             () = until_over => gateway.iter().for_each(|gateway| gateway.count(&[], &[])),
         }
     }
+}
+
+/// Until its import ends, a restored ledger has the Egresses of its backup. The agents go on as without a leader.
+async fn await_adoption(node: &Node) {
+    let mut revisions = node.subscribe();
+    while !node.read(is_adopted) {
+        if revisions.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}
+
+fn is_adopted(ledger: &Ledger) -> bool {
+    ledger.tables().adoption().is_some_and(|row| row.complete)
 }
 
 /// Waits until this replica leads, and then passes on what the agent sends.

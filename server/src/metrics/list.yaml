@@ -637,7 +637,20 @@
       help: BGP sessions of all agents by state
       labels: {state: [established, down]}
       panel: BGP sessions
+    - name: gateway_failover_blocked
+      help: 1 on the leader while too few witnesses respond for any egress IP to fail over
+      panel: Failover blocked
   alerts:
+    - name: HoldfastFailoverBlocked
+      severity: critical
+      expr: max by (namespace) (holdfast_gateway_failover_blocked) > 0
+      for: 1m
+      summary: Too few witnesses respond, so no egress IP could fail over.
+      remedy: >-
+        `kubectl holdfast status` names their Nodes. Start the agents there. If one is to stay stopped, run `kubectl
+        label node NODE holdfast.dev/exclude-from-witnesses=true`.
+      shown_by:
+        holdfast_gateway_failover_blocked: [0, 1]
     - name: HoldfastEgressBlocked
       severity: critical
       expr: max by (namespace) (holdfast_gateway_addresses{state="blocked"}) > 0

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::gateway::{Findings, GatewayView, NotListed, Source, Tracker, Update, bandwidth};
+use crate::gateway::{Findings, GatewayView, NotListed, PodAddress, Source, Tracker, Update, bandwidth};
 use crate::in_memory::{Api, InMemory};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
@@ -175,6 +175,7 @@ async fn an_attached_address_is_named_from_when_its_pod_is_seen_until_it_is_deta
     });
     fixture.ledger.apply(fixture.show::<IpPools>(json!({"metadata": {"name": "p"}, "spec": spec})));
     fixture.ledger.apply(fixture.show::<Egresses>(egress(&json!({"podSelector": {}}))));
+    assert_eq!(fixture.next().await, None);
     fixture.ledger.attach("a", "a", "eth0");
     fixture.show::<Pods>(pod("b", &[]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
@@ -188,6 +189,29 @@ async fn an_attached_address_is_named_from_when_its_pod_is_seen_until_it_is_deta
     let id = AttachmentId { node: "n".into(), container: "a".into(), interface: "eth0".into() };
     fixture.ledger.apply(vec![Action::Detach(Detach { id, boot: "boot".into() })]);
     assert_eq!(fixture.told().await, "10.0.0.2 ended");
+
+    // The next leader finds the attachment of `b`, but not its Pod.
+    fixture.begin_session();
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    let orphan = PodAddress { node: "n".into(), uid: "b".into(), is_orphan: true, ..PodAddress::default() };
+    assert_eq!(fixture.next().await.map(|it| it.pods), Some(vec![([10, 0, 0, 3].into(), Some(orphan))]));
+    fixture.show::<Pods>(pod("c", &["10.0.0.3"]));
+    assert_eq!(fixture.told().await, "10.0.0.3 c out", "the attachment may be that of a backup");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_awaits_a_selected_pod_whose_sandbox_has_died() {
+    let mut fixture = Fixture::new();
+    fixture.show::<Egresses>(egress(&json!({"podSelector": {}})));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+    assert_eq!(fixture.told().await, "whole");
+    for (status, expected) in [("True", "10.0.0.2 a out"), ("False", "n awaits true"), ("True", "n awaits false")] {
+        let mut pod = pod("a", &["10.0.0.2"]);
+        pod["status"]["conditions"] =
+            json!([{"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": status}]);
+        fixture.show::<Pods>(pod);
+        assert_eq!(fixture.told().await, expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]
