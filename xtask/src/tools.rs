@@ -10,8 +10,8 @@ use xshell::{Shell, cmd};
 
 use crate::prerequisites::which;
 
-/// The commit of the last release.
-const RELEASE: &str = "9f02e8c";
+/// The commits of the releases, the last one first.
+const RELEASES: &str = "727ea03 9f02e8c";
 const WHEREABOUTS: &str = "github.com/k8snetworkplumbingwg/whereabouts@v0.9.2";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -40,7 +40,7 @@ pub enum Tool {
     Whereabouts,
     /// cargo-fuzz, built with Cargo
     CargoFuzz,
-    /// The last release of Holdfast, built from this repository's history
+    /// The releases of Holdfast, built from this repository's history
     Released,
 }
 
@@ -63,7 +63,7 @@ impl Tool {
             Tool::Linters => "cargo-deny=0.19.0 shellcheck=0.11.0 actionlint=1.7.12 lychee=0.23.0",
             Tool::Whereabouts => WHEREABOUTS,
             Tool::CargoFuzz => "cargo-fuzz@0.13.2",
-            Tool::Released => RELEASE,
+            Tool::Released => RELEASES,
         }
     }
 
@@ -104,7 +104,7 @@ impl Tool {
                 cmd!(sh, "cargo install --locked --debug --root {work}").arg(self.pin()).run()?;
                 Ok(fs::rename(work.join("bin/cargo-fuzz"), out.join("cargo-fuzz"))?)
             }
-            Tool::Released => released(sh, work, &out.join("released")),
+            Tool::Released => RELEASES.split(' ').try_for_each(|commit| released(sh, commit, work, out)),
         }
     }
 }
@@ -200,17 +200,16 @@ fn whereabouts(sh: &Shell, out: &Path) -> Result<()> {
     go_build(sh, &module, &["./cmd"], &out.join("whereabouts"))
 }
 
-/// Makes a directory with `holdfast` and its CNI plugin.
-fn released(sh: &Shell, work: &Path, out: &Path) -> Result<()> {
-    let archive = work.join("source.tar");
-    let exported = cmd!(sh, "git archive --output {archive} {RELEASE}").run();
+/// Makes the directory `released/COMMIT` with `holdfast` and its CNI plugin. Releases share the builds of dependencies.
+fn released(sh: &Shell, commit: &str, work: &Path, out: &Path) -> Result<()> {
+    let (archive, target) = (work.join("source.tar"), work.join("target"));
+    let exported = cmd!(sh, "git archive --output {archive} {commit}").run();
     exported.context("this needs the repository's history: `git fetch --unshallow` completes a shallow clone")?;
-    let _work = sh.push_dir(work);
-    cmd!(sh, "tar --extract --file {archive}").run()?;
-    let build = cmd!(sh, "cargo build --locked --target-dir target --package holdfast --package holdfast-cni");
+    let _source = sh.push_dir(sh.create_dir(work.join(commit))?);
+    // With the times of the commit, an older release would look as if it were built already.
+    cmd!(sh, "tar --extract --touch --file {archive}").run()?;
+    let build = cmd!(sh, "cargo build --locked --target-dir {target} --package holdfast --package holdfast-cni");
     build.envs([("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")]).run()?;
-    let out = sh.create_dir(out)?;
-    Ok(["holdfast", "holdfast-ipam"]
-        .iter()
-        .try_for_each(|it| fs::rename(work.join("target/debug").join(it), out.join(it)))?)
+    let out = sh.create_dir(out.join("released").join(commit))?;
+    Ok(["holdfast", "holdfast-ipam"].iter().try_for_each(|it| sh.copy_file(target.join("debug").join(it), &out))?)
 }

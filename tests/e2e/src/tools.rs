@@ -34,8 +34,22 @@ pub fn built(name: &str) -> PathBuf {
     path
 }
 
-/// The `holdfast` binary of the last release.
-#[track_caller]
-pub fn released() -> PathBuf {
-    tool("released/holdfast")
+/// A release of Holdfast.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    commit: &'static str,
+    /// The newest cluster version that it supports.
+    pub version: u32,
+}
+
+impl Release {
+    pub const FIRST: Release = Release { commit: "9f02e8c", version: 1 };
+    pub const LAST: Release = Release { commit: "727ea03", version: 2 };
+    pub const ALL: [Release; 2] = [Release::FIRST, Release::LAST];
+
+    /// Its `holdfast`.
+    #[track_caller]
+    pub fn binary(self) -> PathBuf {
+        tool(&format!("released/{}/holdfast", self.commit))
+    }
 }

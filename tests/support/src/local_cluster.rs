@@ -82,7 +82,7 @@ impl LocalCluster {
         let mut serve = command_of(&self.binary);
         serve.args(["serve", "--name", NAMES[at], "--listen", &self.endpoints[at], "--cluster-token", "test"]);
         serve.arg("--data-dir").arg(self.data(at)).args(["--initial-members", &members.join(",")]);
-        serve.args(["--log-format", "json", "--disk-watermark", "0"]).args(&self.options).args(options);
+        serve.args(["--log-format", "json"]).env("HOLDFAST_DISK_WATERMARK", "0").args(&self.options).args(options);
         serve.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let mut process = Process::start(&mut serve);
         process.line(|line| line.contains("\"started\""));

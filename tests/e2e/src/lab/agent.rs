@@ -76,7 +76,14 @@ impl Agent {
     /// Sends SIGTERM, and waits for a clean exit.
     #[track_caller]
     pub fn terminate(&mut self) {
-        let code = self.end(Process::terminate);
+        self.process().terminate();
+        self.expect_exit();
+    }
+
+    /// Waits for a clean exit.
+    #[track_caller]
+    pub fn expect_exit(&mut self) {
+        let code = self.end(|_| ());
         assert_eq!(code, 0, "the exit code of the agent of {}", self.node);
     }
 
@@ -92,6 +99,13 @@ impl Agent {
     /// Runs `holdfast agent --cleanup`.
     pub fn clean_up(&self) -> Ran {
         run(self.command(&[]).arg("--cleanup"))
+    }
+
+    /// Kills it, and removes all of it that a reboot would.
+    pub fn power_off(&mut self) {
+        self.kill();
+        self.clean_up().expect(0);
+        fs::remove_dir_all(self.path("run")).expect("removes");
     }
 
     /// Makes it stop itself when it next reaches a step.

@@ -1,5 +1,6 @@
 //! Background traffic.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -26,8 +27,11 @@ struct Flow {
     /// How many datagrams have come back, and the highest number among them.
     returned: u64,
     highest: u64,
-    /// The source that the server saw last.
+    /// The most datagrams in a row that have not.
+    longest_gap: u64,
+    /// The source that the server saw last, and all that it saw.
     source: Option<IpAddr>,
+    all_sources: BTreeSet<IpAddr>,
 }
 
 impl Flows {
@@ -69,6 +73,17 @@ impl Flows {
         self.each(|it| it.source)
     }
 
+    /// Every source that a server has seen.
+    pub fn all_sources(&self) -> BTreeSet<IpAddr> {
+        self.each(|it| Some(it.all_sources.clone())).into_iter().flatten().collect()
+    }
+
+    /// The longest time for which a flow has lost all datagrams, among the gaps that have ended.
+    pub fn longest_gap(&self) -> Duration {
+        let gap = self.each(|it| Some(it.longest_gap)).into_iter().max();
+        self.0.state().pause * u32::try_from(gap.unwrap_or(0)).unwrap_or(u32::MAX)
+    }
+
     fn each<T>(&self, look: impl Fn(&Flow) -> Option<T>) -> Vec<T> {
         self.0.state().flows.iter().filter_map(look).collect()
     }
@@ -78,8 +93,9 @@ impl Flow {
     fn new(route: Route) -> Flow {
         let [client, server] = route.udp_sockets(0).expect("two sockets");
         client.set_nonblocking(true).and(server.set_nonblocking(true)).expect("they need not block");
-        let destination = server.local_addr().expect("it is bound");
-        Flow { route, client, server, destination, returned: 0, highest: 0, source: None }
+        let destination = SocketAddr::new(route.dials.ip(), server.local_addr().expect("it is bound").port());
+        let (returned, highest, longest_gap, source, all_sources) = Default::default();
+        Flow { route, client, server, destination, returned, highest, longest_gap, source, all_sources }
     }
 
     /// A datagram that cannot be sent counts as lost.
@@ -92,11 +108,14 @@ impl Flow {
         }
         while let Ok((_, source)) = self.server.recv_from(&mut buffer) {
             self.source = Some(source.ip());
+            self.all_sources.insert(source.ip());
             drop(self.server.send_to(&buffer, source));
         }
         while self.client.recv(&mut buffer).is_ok() {
             self.returned += 1;
-            self.highest = self.highest.max(u64::from_be_bytes(buffer));
+            let number = u64::from_be_bytes(buffer);
+            self.longest_gap = self.longest_gap.max(number.saturating_sub(self.highest + 1));
+            self.highest = self.highest.max(number);
         }
     }
 }

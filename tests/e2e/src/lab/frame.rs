@@ -16,6 +16,7 @@ const NEIGHBOUR: [u8; 6] = mac(5);
 pub struct Frame {
     /// When the kernel received it.
     pub at: SystemTime,
+    /// That of the Node, also if its bridge has forwarded the frame of a Pod.
     pub mac: [u8; 6],
     /// The source of IP, the sender of ARP, or the target of a neighbour advertisement.
     pub source: IpAddr,
@@ -39,7 +40,8 @@ impl Frame {
 
     /// `None` for a frame that is of no interest.
     pub fn read(head: &[u8; Frame::HEAD], at: SystemTime) -> Option<Frame> {
-        let mac = field::<6>(head, 6);
+        let mut mac = field::<6>(head, 6);
+        mac[4] = 0;
         if matches!(mac, ROUTER | NEIGHBOUR) {
             return None;
         }

@@ -30,7 +30,8 @@ pub const SELECTED: [Host; 4] = [Host::Pod(1, 'a'), Host::Pod(2, 'a'), Host::Pod
 /// The second Pod of each Node.
 pub const OTHERS: [Host; 4] = [Host::Pod(1, 'b'), Host::Pod(2, 'b'), Host::Pod(3, 'b'), Host::Pod(4, 'b')];
 
-const fn of_pools(last: u8) -> Dual {
+/// The addresses of the usual pools that end in this number.
+pub const fn of_pools(last: u8) -> Dual {
     let six = Ipv6Addr::new(0xfd88, 0, 0, 0, 0, 0, 0xe, last as u16);
     [IpAddr::V4(Ipv4Addr::new(10, 88, 200, last)), IpAddr::V6(six)]
 }

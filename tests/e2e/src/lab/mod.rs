@@ -189,6 +189,19 @@ impl Lab {
         }
     }
 
+    /// Starts a Node's agent in a new boot.
+    pub fn reboot(&mut self, node: u8) {
+        self.agent(node).power_off();
+        self.revive();
+    }
+
+    /// Spares a new Raft cluster the wait for the Lease of the previous one.
+    pub fn free_controller_lease(&self) {
+        self.control_plane
+            .kubectl(&["delete", "lease/holdfast", "--namespace=kube-system", "--ignore-not-found"])
+            .expect(0);
+    }
+
     /// Waits until these Nodes are the witness set, and the agents know that.
     #[track_caller]
     pub fn expect_witnesses(&mut self, members: &[u8]) {

@@ -8,7 +8,7 @@ use holdfast_api::v1::command::Action;
 use holdfast_api::v1::{self, DescribeResponse, NodeSession};
 use holdfast_api::{Client, ClientError};
 use holdfast_test_support::requests::{named, propose};
-use holdfast_test_support::{LocalCluster, Process, http_get};
+use holdfast_test_support::{LocalCluster, Process, command, http_get, run};
 use serde_json::Value;
 use tokio::runtime::Handle;
 
@@ -63,6 +63,23 @@ impl Replicas {
         for at in 0..3 {
             self.kill(at);
         }
+    }
+
+    /// Kills all, and deletes their data.
+    pub fn lose_data(&mut self) {
+        self.kill_all();
+        for data in (0..3).map(|at| self.group.data(at)).filter(|it| it.exists()) {
+            std::fs::remove_dir_all(data).expect("removes");
+        }
+    }
+
+    /// Restores a backup into the first replica, and starts that one alone.
+    #[track_caller]
+    pub fn restore(&mut self, backup: &str) {
+        let mut restore = command();
+        restore.args(["snapshot", "restore", backup, "--name", LocalCluster::name(0), "--data-dir"]);
+        run(restore.arg(self.group.data(0))).expect(0);
+        self.group.start_replica_with(0, &["--metrics-listen", METRICS[0]]);
     }
 
     /// Restarts all with further options, unless they have these.

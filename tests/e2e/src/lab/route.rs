@@ -121,15 +121,22 @@ impl Route {
 
     /// Sends an ICMP echo request, and receives the reply.
     pub fn ping(self) -> io::Result<()> {
+        let (client, request) = self.echo_request()?;
+        client.set_read_timeout(Some(ATTEMPT))?;
+        client.send(&request)?;
+        client.recv(&mut [0; 8]).map(drop)
+    }
+
+    /// A connected ICMP socket, and the echo request to send by it.
+    pub fn echo_request(self) -> io::Result<(UdpSocket, Vec<u8>)> {
         let (family, protocol, request) = match self.dials {
             SocketAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp, 8),
             SocketAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6, 128),
         };
         let made = self.client.enter(|| socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol));
         let client = UdpSocket::from(made?);
-        client.set_read_timeout(Some(ATTEMPT))?;
-        client.send_to(&[request, 0, 0, 0, 0, 0, 0, 0], self.dials)?;
-        client.recv(&mut [0; 8]).map(drop)
+        client.connect(self.dials)?;
+        Ok((client, vec![request, 0, 0, 0, 0, 0, 0, 0]))
     }
 
     /// Waits until the server sees this source, for UDP and for TCP.

@@ -106,3 +106,29 @@ pub fn a_short_lease_fails_over_soon_and_empties_the_route_link(lab: &mut Lab) {
     let links = Node(2).shell("ip -brief link");
     assert!(!links.contains("egress0") && !links.contains("holdfast"), "{links}");
 }
+
+pub fn the_subnet_of_one_node_takes_no_routed_address_from_another(lab: &mut Lab) {
+    let routed = [ip("172.17.200.1")];
+    for node in NODES {
+        lab.agent(node).start(&["--egress-route-link=egress0"], &[]);
+    }
+    lab.expect_sessions();
+    lab.objects.create_pool("far", "172.17.200.1", "172.17.200.9", None);
+    lab.objects.create_egress_with("far", &[Pod(1, 'b')], json!({"externalIPPool": "far", "egressIP": routed[0]}));
+    lab.replicas.move_to("far", &routed, 1);
+
+    let docker = "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0
+                  ip link add container master docker0 up type veth peer name inside; ip link set inside up";
+    lab.change(Node(2), docker, "ip link delete docker0; ip link delete container");
+    lab.agent(2).expect_renewals(3);
+    assert_eq!(lab.replicas.placements()[&routed[0]].0, 1);
+    lab.replicas.move_to("far", &routed, 2);
+    assert!(Node(2).shell("ip -brief address show egress0").contains("172.17.200.1/"));
+
+    // An uplink in that subnet is a LAN, but still only one Node's word.
+    let placed = lab.replicas.placements();
+    lab.change(Node(1), "ip address add 172.17.0.1/16 dev eth0", "ip address delete 172.17.0.1/16 dev eth0");
+    until("the others are warned", || lab.replicas.warnings(2, &["subnet of Node node1"]), |it| !it.is_empty());
+    lab.agent(2).expect_renewals(3);
+    assert_eq!(lab.replicas.placements(), placed);
+}

@@ -15,12 +15,15 @@ mod neighbours;
 mod new_pods;
 mod operation;
 mod outages;
+mod paths;
 mod ports;
+mod restore;
 mod scale;
 mod selection;
 mod sources;
 mod steering;
 mod transactions;
+mod witnesses;
 
 use std::process::ExitCode;
 
@@ -45,7 +48,7 @@ fn main() -> ExitCode {
         case!(steering::spread_pods_keep_their_address_until_it_is_lost),
         case!(steering::a_pod_uses_the_address_in_its_zone_while_there_is_one),
         case!(new_pods::no_short_job_has_a_wrong_source),
-        case!(new_pods::the_hold_of_an_unknown_source_expires),
+        case!(new_pods::the_hold_of_an_unknown_source_lasts_while_the_agent_runs),
         case!(new_pods::no_waiting_request_hangs),
         case!(new_pods::a_change_of_selection_lets_connections_finish_or_resets_them),
         case!(addresses::a_pod_uses_the_first_placed_address_of_its_family),
@@ -60,6 +63,8 @@ fn main() -> ExitCode {
         case!(health::only_nodes_with_a_working_link_to_its_network_serve_a_pool),
         case!(health::a_cordoned_node_hands_its_addresses_over_if_another_has_room),
         case!(links::the_fence_covers_unnumbered_multipath_and_second_links),
+        case!(links::the_subnet_of_one_node_takes_no_routed_address_from_another),
+        case!(paths::no_frame_leaves_without_a_lease),
         case!(connections::all_survive_a_drain),
         case!(connections::a_former_egress_node_forwards_no_reply),
         case!(connections::those_of_other_nodes_survive_a_power_cut),
@@ -102,6 +107,10 @@ fn main() -> ExitCode {
         case!(outages::a_node_that_is_cut_off_during_an_outage_loses_its_addresses),
         case!(outages::a_node_that_misses_the_end_of_an_outage_loses_its_addresses),
         case!(outages::with_most_witnesses_dead_an_address_waits_for_an_operator),
+        case!(outages::with_full_disks_an_agent_restarts_and_keeps_its_addresses),
+        case!(witnesses::those_that_stop_hand_their_places_on),
+        case!(witnesses::silent_ones_are_reported_with_a_remedy_for_a_ready_node),
+        case!(restore::an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover),
         case!(transactions::a_long_foreign_one_loses_no_packet),
         case!(fencing::random_faults_never_give_an_address_two_nodes),
         // The replicas' watches back off after this, which would delay a later case.

@@ -13,7 +13,7 @@ use holdfast_e2e::lab::wait::until;
 const PODS: u32 = 100;
 /// What "at once" allows on a busy machine. A connection that hangs does so for minutes.
 const AT_ONCE: Duration = Duration::from_secs(3);
-/// The longest time for which a Node holds an unknown source back.
+/// How long a Node holds an unknown source back without an agent.
 const HOLD: Duration = Duration::from_secs(15);
 
 fn name(number: u32) -> String {
@@ -72,11 +72,15 @@ pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
 }
 
 /// The Pod never gets an address, and the agent is gone, so only the kernel can end the hold.
-pub fn the_hold_of_an_unknown_source_expires(lab: &mut Lab) {
+pub fn the_hold_of_an_unknown_source_lasts_while_the_agent_runs(lab: &mut Lab) {
     select_jobs(lab);
     lab.objects.schedule_pod(&name(1), MANY);
     // A source is held back only once, so no other case uses this one.
     to_outside(700).expect_dropped();
+    let began = Instant::now();
+    while began.elapsed() < HOLD + Duration::from_secs(1) {
+        assert!(to_outside(700).udp(1).is_err(), "the hold ended after {:?}", began.elapsed());
+    }
     let held = Instant::now();
     lab.agent(2).kill();
     to_outside(700).expect_udp_source(MANY.usual_sources()[V4]);

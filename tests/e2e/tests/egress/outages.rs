@@ -142,6 +142,25 @@ pub fn with_most_witnesses_dead_an_address_waits_for_an_operator(lab: &mut Lab) 
     }
 }
 
+/// The leader can record neither a restart lease nor the end of a session.
+pub fn with_full_disks_an_agent_restarts_and_keeps_its_addresses(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    lab.expect_witnesses(&NODES);
+    lab.replicas.set_options(&["--disk-watermark=1000TiB"]);
+    until("no write is admitted", || lab.replicas.group.holdfast(&["drain", "node3"]).code, |code| *code != 0);
+    let flows = Flows::to_partner(&SELECTED);
+    lab.agent(2).terminate();
+    lab.agent(2).heal();
+    lab.agent(2).expect_ready();
+    lab.observer.watch_for(LEASE);
+    flows.expect_no_loss();
+
+    lab.agent(2).kill();
+    lab.replicas.expect_session(2, "none");
+    lab.revive();
+    flows.expect_answers();
+}
+
 /// Such a leader cannot list the Pods.
 pub fn a_leader_elected_without_the_api_server_keeps_traffic_going(lab: &mut Lab) {
     lab.main_egress_on(2);

@@ -31,6 +31,7 @@ pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replica
     replicas.cluster.apply(&[senders()]);
     outside.hears_from(NODES).await;
     kube_proxy_serves_a_new_service(replicas, "nftables").await;
+    a_pod_that_was_deleted_by_force_keeps_its_source(replicas, &mut outside, first % NODES.len() + 1).await;
 
     replicas.holdfast(&format!("drain node{first}")).expect(0);
     let second = carrier(&replicas.cluster, Some(first)).await;
@@ -91,6 +92,22 @@ pub async fn known_pods_restart_with_the_gateway_alone(replicas: &mut Replicas) 
     replicas.all_ready();
     outside.hears_from(NODES).await;
     replicas.cluster.kube("delete deployment/sender");
+}
+
+/// Its kubelet is stopped, so it runs on, and the next leader has only its attachment.
+async fn a_pod_that_was_deleted_by_force_keeps_its_source(replicas: &Replicas, outside: &mut Outside, node: usize) {
+    replicas.cluster.on(node, "pkill -STOP -x kubelet").expect(0);
+    replicas
+        .cluster
+        .kube(&format!("delete pod --force --selector=app=sender --field-selector=spec.nodeName=node{node}"));
+    replicas.holdfast("leader transfer").expect(0);
+    let has_listed = async || replicas.holdfast("egress list -o json").out.contains("selectedPods\": 3").then_some(());
+    eventually_within(PATIENCE, PAUSE, "the new leader has listed the Pods", has_listed).await;
+    for _ in 0..10 {
+        outside.hears_from([node]).await;
+    }
+    replicas.cluster.on(node, "pkill -CONT -x kubelet").expect(0);
+    sender_on(&replicas.cluster, node).await;
 }
 
 /// Cuts the power of the Egress Node, and returns how long it takes until the other Nodes' Pods are heard again.

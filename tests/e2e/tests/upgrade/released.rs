@@ -1,19 +1,16 @@
-//! The binary of the last release and this build, in one Raft cluster.
+//! The binary of each release and this build, in one Raft cluster.
 
 use std::path::Path;
 
-use holdfast_e2e::tools::released;
+use holdfast_e2e::tools::Release;
 use holdfast_statemachine::rules::Rules;
 use holdfast_test_support::{command_of, eventually, examples, run};
 
 use crate::next::{Mixed, PRESENT, present_build};
 
-/// The newest cluster version of the last release.
-const RELEASED: Rules = 1;
-
 /// The CLI of each build reads and writes, whichever build answers.
-fn both_clients_work(mixed: &Mixed) {
-    for binary in [released(), present_build()] {
+fn both_clients_work(mixed: &Mixed, release: Release) {
+    for binary in [release.binary(), present_build()] {
         let holdfast = |args: &[&str]| {
             run(command_of(&binary).args(args).env("HOLDFAST_ENDPOINTS", mixed.group.endpoints().join(","))).expect(0)
         };
@@ -24,15 +21,15 @@ fn both_clients_work(mixed: &Mixed) {
 }
 
 /// Replaces one replica after the other. In each mix, each build leads once, and sends the other a snapshot.
-async fn roll(mixed: &mut Mixed, to: &Path, ends_at: Rules) {
-    mixed.give(RELEASED).await;
+async fn roll(mixed: &mut Mixed, release: Release, to: &Path, ends_at: Rules) {
+    mixed.give(release.version).await;
     for replaced in 0..2 {
         mixed.restart(replaced, to.to_owned()).await;
         for (leader, follower) in [(replaced, 2), (2, replaced)] {
             mixed.let_lead(leader).await;
-            both_clients_work(mixed);
-            catch_up_by_snapshot(mixed, leader, follower).await;
-            mixed.assert_equal(RELEASED).await;
+            both_clients_work(mixed, release);
+            catch_up_by_snapshot(mixed, release, leader, follower).await;
+            mixed.assert_equal(release.version).await;
         }
     }
     mixed.restart(2, to.to_owned()).await;
@@ -45,8 +42,8 @@ async fn roll(mixed: &mut Mixed, to: &Path, ends_at: Rules) {
     }
 }
 
-async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize) {
-    // The release logs the first text, and this build the second.
+async fn catch_up_by_snapshot(mixed: &mut Mixed, release: Release, leader: usize, follower: usize) {
+    // 0.1.0 logs the first text, and later builds the second.
     let texts = ["the ledger was replaced by a snapshot", "installed a snapshot"];
     let installed = |mixed: &Mixed| {
         let log = mixed.group.log(follower);
@@ -56,7 +53,7 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize)
     mixed.stop(follower).await;
     let missed = mixed.group.status(leader).await.expect("it runs").last_log_index;
     eventually("the leader has purged what the follower lacks", async || {
-        mixed.give(RELEASED).await;
+        mixed.give(release.version).await;
         (mixed.group.status(leader).await.ok()?.purged_index > Some(missed + 1)).then_some(())
     })
     .await;
@@ -66,19 +63,25 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_the_release_is_upgraded() {
-    let mut mixed = Mixed::of_build(3, &released()).await;
-    roll(&mut mixed, &present_build(), PRESENT).await;
+async fn a_cluster_of_each_release_is_upgraded() {
+    for release in Release::ALL {
+        let mut mixed = Mixed::of_build(3, &release.binary()).await;
+        mixed.raised(release.version).await;
+        roll(&mut mixed, release, &present_build(), PRESENT).await;
+    }
 }
 
 /// A cluster that this build founds raises its version at once, so only an upgraded one can be held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_this_build_is_rolled_back() {
-    let mut mixed = Mixed::of_build(3, &released()).await;
-    mixed.hold(RELEASED).await;
-    for number in 0..3 {
-        mixed.restart(number, present_build()).await;
+async fn a_cluster_of_this_build_is_rolled_back_to_each_release() {
+    for release in Release::ALL {
+        let mut mixed = Mixed::of_build(3, &release.binary()).await;
+        mixed.raised(release.version).await;
+        mixed.hold(release.version).await;
+        for number in 0..3 {
+            mixed.restart(number, present_build()).await;
+        }
+        mixed.held_back_by(&[format!("an operator holds the cluster version at {}", release.version)]).await;
+        roll(&mut mixed, release, &release.binary(), release.version).await;
     }
-    mixed.held_back_by(&[format!("an operator holds the cluster version at {RELEASED}")]).await;
-    roll(&mut mixed, &released(), RELEASED).await;
 }

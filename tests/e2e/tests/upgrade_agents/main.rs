@@ -1,4 +1,4 @@
-//! The agents of the last release with the replicas of this build, and the other way round.
+//! The agents of each release with the replicas of this build, and the other way round.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,43 +9,56 @@ use holdfast_e2e::cluster::runtime::{GROUP, Runtime};
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::{Host, MAIN, NODES, SELECTED, V4};
+use holdfast_e2e::lab::host::{Host, MAIN, MEMORY, NODES, SELECTED, V4};
 use holdfast_e2e::lab::route::{Route, expect_sources};
 use holdfast_e2e::lab::{LEASE, Lab};
 use holdfast_e2e::lan::{self, Case, Suite};
-use holdfast_e2e::tools::released;
+use holdfast_e2e::tools::Release;
 use holdfast_test_support::{binary, command, run};
 use serde_json::json;
 
-/// Keeps the cluster at the version of the release, so that its replicas can be rolled back.
-const HOLD: &str = "settings set --rules-hold 1";
 /// Without this, a new Raft cluster waits for the Lease of the previous one to expire.
 const FREE_LEASE: [&str; 4] = ["delete", "lease/holdfast", "--namespace=kube-system", "--ignore-not-found"];
 
 fn main() -> ExitCode {
-    let ipam: &[Case<Runtime>] = &[case!(async pods_keep_their_addresses_in_every_mix)];
-    let gateway: &[Case<Lab>] = &[case!(egress_ips_keep_their_node_and_fail_over_in_every_mix)];
-    lan::main(vec![Suite::new("ipam", ipam), Suite::new("gateway", gateway)])
+    let gateway: &[Case<Lab>] =
+        &[case!(the_last_release_works_in_every_mix), case!(the_first_release_works_in_every_mix)];
+    let last: &[Case<Runtime>] = &[case!(async pods_of_the_last_release_keep_their_addresses)];
+    let first: &[Case<Runtime>] = &[case!(async pods_of_the_first_release_keep_their_addresses)];
+    lan::main(vec![Suite::new("gateway", gateway), Suite::new("last-ipam", last), Suite::new("first-ipam", first)])
+}
+
+/// The command that keeps the cluster at the version of a release, so that its replicas can be rolled back.
+fn hold(release: Release) -> String {
+    format!("settings set --rules-hold {}", release.version)
 }
 
 /// The builds of the replicas and of the agents. These are an upgrade with the replicas first, and the way back. Then
 /// comes an upgrade with the agents first.
-fn mixes() -> impl Iterator<Item = (PathBuf, PathBuf)> {
-    let build = |is_new| if is_new { binary() } else { released() };
+fn mixes(release: Release) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    let build = move |is_new| if is_new { binary() } else { release.binary() };
     let (old, new) = (false, true);
     let steps = [(old, old), (new, old), (new, new), (new, old), (old, old), (old, new), (new, new)];
     steps.into_iter().map(move |(replicas, agents)| (build(replicas), build(agents)))
 }
 
-async fn pods_keep_their_addresses_in_every_mix(runtime: &mut Runtime) {
+async fn pods_of_the_last_release_keep_their_addresses(runtime: &mut Runtime) {
+    start_pods_in_every_mix(runtime, Release::LAST).await;
+}
+
+async fn pods_of_the_first_release_keep_their_addresses(runtime: &mut Runtime) {
+    start_pods_in_every_mix(runtime, Release::FIRST).await;
+}
+
+async fn start_pods_in_every_mix(runtime: &mut Runtime, release: Release) {
     // This build has raised the version of the fixture's cluster, so the release founds another.
     runtime.replica.stop();
     fs::remove_dir_all(runtime.cluster.directory.join("standalone")).expect("removes");
     runtime.cluster.kubectl(&FREE_LEASE).expect(0);
-    runtime.restart_replica(&released(), &["--kubernetes=standalone"]);
-    run(command().args(HOLD.split(' ')).args(["--endpoints", GROUP])).expect(0);
+    runtime.restart_replica(&release.binary(), &["--kubernetes=standalone"]);
+    run(command().args(hold(release).split(' ')).args(["--endpoints", GROUP])).expect(0);
     let mut sandboxes: Vec<(String, String)> = Vec::new();
-    for (pod, (replica, agent)) in mixes().enumerate() {
+    for (pod, (replica, agent)) in mixes(release).enumerate() {
         // While the replica is down, the agent answers from the journal of its predecessor. So far, the plugin is also
         // the predecessor's.
         runtime.replica.stop();
@@ -65,10 +78,22 @@ async fn pods_keep_their_addresses_in_every_mix(runtime: &mut Runtime) {
     }
 }
 
-fn egress_ips_keep_their_node_and_fail_over_in_every_mix(lab: &mut Lab) {
-    found_with_the_release(lab);
+fn the_last_release_works_in_every_mix(lab: &mut Lab) {
+    keep_and_fail_over_in_every_mix(lab, Release::LAST);
+    agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab);
+}
+
+fn the_first_release_works_in_every_mix(lab: &mut Lab) {
+    keep_and_fail_over_in_every_mix(lab, Release::FIRST);
+    assert!(lab.replicas.witnesses().is_empty(), "cluster version 1 has no witnesses");
+    only_new_agents_are_witnesses(lab);
+    an_old_agent_drops_the_traffic_of_pods_with_destinations(lab);
+}
+
+fn keep_and_fail_over_in_every_mix(lab: &mut Lab, release: Release) {
+    found_with(lab, release);
     lab.main_egress_on(1);
-    for (replicas, agents) in mixes() {
+    for (replicas, agents) in mixes(release) {
         let (flows, placed) = (Flows::to_partner(&SELECTED), lab.replicas.placements());
         replace_replicas(lab, &replicas);
         // Each agent takes over the fence and the lease that its predecessor has left in the kernel.
@@ -87,12 +112,37 @@ fn egress_ips_keep_their_node_and_fail_over_in_every_mix(lab: &mut Lab) {
             lab.replicas.move_to("main", &MAIN, 1);
         }
     }
-    assert!(lab.replicas.witnesses().is_empty(), "cluster version 1 has no witnesses");
-    only_new_agents_are_witnesses(lab);
-    an_old_agent_drops_the_traffic_of_pods_with_destinations(lab);
 }
 
-/// The agent of node4 is still that of the release.
+/// Ends the hold after the last mix, and rolls two agents back.
+fn agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab: &mut Lab) {
+    let (flows, backup) = (Flows::to_partner(&SELECTED), format!("{MEMORY}/backup"));
+    lab.replicas.holdfast(&format!("snapshot save {backup}"));
+    lab.replicas.holdfast("settings set --rules-hold 0");
+    for node in [1, 4] {
+        replace_agent(lab, node, &Release::LAST.binary());
+    }
+    lab.expect_witnesses(&NODES);
+    lab.replicas.lose_data();
+    lab.observer.watch_for(2 * LEASE);
+    flows.expect_no_loss();
+
+    // An agent of the release cannot say that its lease is valid, so its IPs wait until the witnesses have cleared it.
+    lab.free_controller_lease();
+    lab.replicas.restore(&backup);
+    lab.expect_sessions();
+    lab.replicas.expect_realised(&MAIN, |carrier| carrier == 1);
+    flows.expect_answers();
+    println!("  the restore cost {:?}", flows.longest_gap());
+    assert!(flows.longest_gap() < 2 * LEASE, "the restore cost {:?}", flows.longest_gap());
+    drop(flows);
+    lab.observer.take();
+    lab.replicas.lose_data();
+    lab.free_controller_lease();
+    lab.revive();
+}
+
+/// The agent of node4 is still that of 0.1.0.
 fn an_old_agent_drops_the_traffic_of_pods_with_destinations(lab: &mut Lab) {
     lab.replicas.move_to("main", &MAIN, 1);
     let _flows = Flows::to_partner(&SELECTED);
@@ -112,7 +162,7 @@ fn only_new_agents_are_witnesses(lab: &mut Lab) {
     let flows = Flows::to_partner(&SELECTED);
     lab.replicas.holdfast("settings set --rules-hold 0");
     lab.expect_witnesses(&NODES);
-    replace_agent(lab, 4, &released());
+    replace_agent(lab, 4, &Release::FIRST.binary());
     lab.expect_witnesses(&[1, 2, 3]);
     lab.replicas.kill_all();
     lab.observer.watch_for(2 * LEASE);
@@ -142,16 +192,13 @@ fn replace_agent(lab: &mut Lab, node: u8, build: &Path) {
 }
 
 /// Replaces the lab's cluster, whose version this build has raised.
-fn found_with_the_release(lab: &mut Lab) {
+fn found_with(lab: &mut Lab, release: Release) {
     lab.reset_nodes();
-    for at in 0..3 {
-        lab.replicas.kill(at);
-        fs::remove_dir_all(lab.replicas.group.data(at)).expect("removes");
-    }
-    lab.control_plane.kubectl(&FREE_LEASE).expect(0);
-    lab.replicas.group.binary = released();
+    lab.replicas.lose_data();
+    lab.free_controller_lease();
+    lab.replicas.group.binary = release.binary();
     lab.heal();
-    lab.replicas.holdfast(HOLD);
+    lab.replicas.holdfast(&hold(release));
 }
 
 fn replace_replicas(lab: &mut Lab, build: &Path) {
