@@ -14,7 +14,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade tier builds the last release.
+          # The upgrade tier builds the releases.
           fetch-depth: 0
       - uses: actions/setup-go@v5
         with:

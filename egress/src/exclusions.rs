@@ -56,8 +56,6 @@ fn excluded<'a>(
         let was_excluded = || decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
         // An agent that restarts has not checked its Node yet.
         let is_unfit = match health.of(node) {
-            // A pool stays on its LAN while one Node is left there.
-            Some(_) if was_excluded() && health.lan_nodes(node, &pool.name).is_some() => true,
             Some(_) => health.why_unfit(node, &pool.name, now).is_some(),
             None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
         };

@@ -30,7 +30,14 @@ struct Report {
 pub struct Health {
     reports: HashMap<Name, Report>,
     /// For each pool, the Nodes in whose subnets it is.
-    on_lan: HashMap<String, BTreeSet<Name>>,
+    on_lan: HashMap<String, Lan>,
+}
+
+#[derive(Default)]
+struct Lan {
+    nodes: BTreeSet<Name>,
+    /// Whether enough Nodes have agreed. That lasts while one of them is left.
+    is_confirmed: bool,
 }
 
 impl Health {
@@ -40,10 +47,13 @@ impl Health {
         let steady_since = before.as_ref().filter(|it| now < it.expires).map_or(now, |it| it.steady_since);
         let lan_pools = before.as_ref().map_or(&[][..], |it| &it.health.lan_pools);
         if lan_pools != health.lan_pools {
-            self.on_lan.values_mut().for_each(|nodes| _ = nodes.remove(node));
+            self.on_lan.values_mut().for_each(|lan| _ = lan.nodes.remove(node));
             for pool in &health.lan_pools {
-                self.on_lan.entry(pool.clone()).or_default().insert(node.clone());
+                let lan = self.on_lan.entry(pool.clone()).or_default();
+                lan.nodes.insert(node.clone());
+                lan.is_confirmed |= lan.nodes.len() >= AGREEING_MIN;
             }
+            self.on_lan.retain(|_, lan| !lan.nodes.is_empty());
         }
         let since = |peer: &String| before.as_ref().and_then(|it| it.listed.get(peer)).copied().unwrap_or(now);
         let listed = health.unreached.iter().map(|peer| (peer.clone(), since(peer))).collect();
@@ -55,9 +65,9 @@ impl Health {
 
     pub fn retain(&mut self, is_kept: impl Fn(&Name) -> bool) {
         for (node, _) in self.reports.extract_if(|node, _| !is_kept(node)) {
-            self.on_lan.values_mut().for_each(|nodes| _ = nodes.remove(&node));
+            self.on_lan.values_mut().for_each(|lan| _ = lan.nodes.remove(&node));
         }
-        self.on_lan.retain(|_, nodes| !nodes.is_empty());
+        self.on_lan.retain(|_, lan| !lan.nodes.is_empty());
     }
 
     pub fn of(&self, node: &str) -> Option<&v1::NodeHealth> {
@@ -113,16 +123,15 @@ impl Health {
 
     /// Why a Node cannot serve a pool.
     pub fn why_unfit(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
-        let on_lan = self.lan_nodes(node, pool).filter(|nodes| nodes.len() >= AGREEING_MIN);
+        let on_lan = self.conflicting_lan(node, pool).filter(|lan| lan.is_confirmed);
         let unserved = self.of(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(lan_conflict));
         unserved.or_else(|| self.is_isolated(node, now).then(|| tunnel_fault(&self.unreached(node, now))))
     }
 
-    /// The Nodes that have a pool on their LAN, if this Node would advertise it as routes. The hosts on that LAN would
-    /// not find such an IP.
-    pub fn lan_nodes(&self, node: &str, pool: &str) -> Option<&BTreeSet<Name>> {
+    /// The LAN that has a pool which this Node would advertise as routes. Its hosts would not find such an IP.
+    fn conflicting_lan(&self, node: &str, pool: &str) -> Option<&Lan> {
         self.of(node)?.routed_pools.iter().find(|it| *it == pool)?;
-        self.on_lan.get(pool).filter(|nodes| !nodes.is_empty())
+        self.on_lan.get(pool)
     }
 
     /// Why the traffic of a Node's Pods does not get to an Egress IP.
@@ -141,9 +150,9 @@ impl Health {
         let unserved = health.unserved_pools.iter();
         let unserved = unserved.map(|(pool, why)| format!("cannot host Egress IPs of pool {pool}: {why}"));
         let routed = health.routed_pools.iter().filter_map(|pool| {
-            let nodes = self.lan_nodes(node, pool)?;
-            let verb = if nodes.len() >= AGREEING_MIN { "cannot" } else { "should not" };
-            Some(format!("{verb} host Egress IPs of pool {pool}: {}", lan_conflict(nodes)))
+            let lan = self.conflicting_lan(node, pool)?;
+            let verb = if lan.is_confirmed { "cannot" } else { "should not" };
+            Some(format!("{verb} host Egress IPs of pool {pool}: {}", lan_conflict(lan)))
         });
         let pools = unserved.chain(routed);
         let tunnel = Some(self.unreached(node, now)).filter(|it| !it.is_empty()).map(|it| tunnel_fault(&it));
@@ -153,8 +162,8 @@ impl Health {
     }
 }
 
-fn lan_conflict(nodes: &BTreeSet<Name>) -> String {
-    let other = nodes.first().map_or("", Name::as_str);
+fn lan_conflict(lan: &Lan) -> String {
+    let other = lan.nodes.first().map_or("", Name::as_str);
     format!("the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP: set its nodeSelector")
 }
 
@@ -173,6 +182,8 @@ fn a_pool_is_routed_nowhere_once_two_nodes_have_it_on_their_lan() {
     health.hear(&"next".into(), on_lan, Duration::ZERO, now);
     assert!(health.why_unfit("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
     assert_eq!((health.warnings("far", now).len(), health.why_unfit("near", "p", now)), (1, None));
+    health.retain(|node| &**node != "near");
+    assert!(health.why_unfit("far", "p", now).is_some(), "it stays on its LAN while a Node is left there");
     health.retain(|node| &**node == "far");
     assert_eq!((health.warnings("far", now).len(), health.why_unfit("far", "p", now)), (0, None));
 }

@@ -302,7 +302,11 @@ impl Agent {
     pub fn inherit_leased_ips(&mut self) {
         let leased = self.carried.iter().filter(|(_, it)| it.is_leased && it.epoch != 0);
         self.inherited = leased.map(|(address, it)| (*address, it.epoch)).collect();
-        self.may_hold.iter_mut().for_each(|held| held.extend(self.inherited.keys()));
+        // A static IP needs no lease, and its epoch never changes.
+        let statics = self.carried.iter().filter(|(_, it)| it.epoch == 0).map(|(address, _)| address);
+        if let Some(held) = &mut self.may_hold {
+            held.extend(self.inherited.keys().chain(statics));
+        }
     }
 
     pub fn tell(&mut self, mut told: BTreeMap<IpAddr, v1::Assignment>, hand_overs: Vec<v1::HandOver>) {

@@ -170,7 +170,8 @@ impl Sessions {
         self.is_recovering |= self.witnesses.is_in_doubt();
         let is_first = agent.heard.is_none();
         let is_news = agent.hear(report, &self.options, is_leaving, now);
-        if is_first && self.is_recovering {
+        // Once the doubt has ended, a late report may name an IP that another Node has got since.
+        if is_first && self.witnesses.is_in_doubt() {
             agent.inherit_leased_ips();
         }
         is_news || was_in_doubt != self.witnesses.is_in_doubt()
@@ -371,6 +372,12 @@ impl Sessions {
         told: &mut HashMap<Name, BTreeMap<IpAddr, v1::Assignment>>,
     ) -> Option<&'a Name> {
         let pool = it.pool.as_ref().filter(|_| self.is_recovering && !matches!(it.place, Place::Refused(_)))?;
+        let has_placement = |agent: &Agent| {
+            !agent.inherited.contains_key(&it.address) && agent.was_told(it.address, it.assignment.epoch)
+        };
+        if holders?.iter().any(|node| has_placement(&self.agents[*node])) {
+            return None;
+        }
         let mut host = None;
         for &node in holders? {
             let agent = &self.agents[node];

@@ -69,6 +69,9 @@ pub struct WitnessSets {
     identities: HashMap<Name, Identity>,
     /// Since when each member of each generation is known not to run.
     gone: HashMap<(u64, Name), Instant>,
+    /// While in doubt: the Nodes that have reported each generation, and when the doubt could end at the earliest.
+    reporters: HashMap<u64, BTreeSet<Name>>,
+    doubt_until: Instant,
     /// The members that an operator has barred by a label.
     barred: BTreeSet<Name>,
     /// The latest time for which a roll call is needed.
@@ -89,6 +92,8 @@ impl WitnessSets {
             testimonies: HashMap::new(),
             identities: HashMap::new(),
             gone: HashMap::new(),
+            reporters: HashMap::new(),
+            doubt_until: now,
             barred: BTreeSet::new(),
             needed: None,
         }
@@ -125,7 +130,7 @@ impl WitnessSets {
     /// Takes the part of a heartbeat.
     pub fn hear(&mut self, node: &Name, identity: &Identity, mut report: Option<v1::WitnessReport>, now: Instant) {
         let sets = report.as_mut().map(|it| std::mem::take(&mut it.sets)).unwrap_or_default();
-        self.learn_sets(sets.iter().filter_map(from_message).collect(), now);
+        self.learn_sets(node, sets.iter().filter_map(from_message).collect(), now);
         let longest = self.sets.iter().map(longest_lease).max().unwrap_or_default();
         let Some(it) = self.testimonies.get_mut(node).filter(|it| it.is_open) else {
             // A new agent process restarts its count of vouches.
@@ -156,7 +161,7 @@ impl WitnessSets {
     }
 
     /// Adds the sets that an agent has from before this cluster.
-    fn learn_sets(&mut self, reported: Vec<WitnessSet>, now: Instant) {
+    fn learn_sets(&mut self, node: &Name, reported: Vec<WitnessSet>, now: Instant) {
         let Some(newest) = reported.iter().map(|it| it.generation).max() else { return };
         if self.are_own || self.proposed.is_some() {
             return;
@@ -164,10 +169,14 @@ impl WitnessSets {
         // The members of a backup's set may have left long ago. If it is still in use, agents report it.
         self.sets.retain(|it| it.key == NO_KEY || it.generation > newest);
         for set in reported {
-            if self.sets.iter().all(|it| it.generation != set.generation) && self.sets.len() + 1 < Witnesses::SETS_MAX {
-                self.sets.push(set);
+            if self.sets.iter().all(|it| it.generation != set.generation) {
+                if self.sets.len() + 1 >= Witnesses::SETS_MAX {
+                    continue;
+                }
+                self.sets.push(set.clone());
                 (self.changed, self.is_in_doubt) = (now, true);
             }
+            self.reporters.entry(set.generation).or_default().insert(node.clone());
         }
         self.sets.sort_by_key(|it| it.generation);
     }
@@ -181,6 +190,11 @@ impl WitnessSets {
         granted_end: Instant,
         now: Instant,
     ) -> bool {
+        // The label is the remedy for an agent that reports falsely, so nothing that it has said counts.
+        let is_barred = |node: &Name| decided.nodes.get(node).is_some_and(Host::is_barred_as_witness);
+        if self.is_in_doubt {
+            self.sets.retain(|set| self.reporters.get(&set.generation).is_none_or(|all| !all.iter().all(is_barred)));
+        }
         let is_gone = |set: &WitnessSet, member: &Witness| {
             // Another machine may be a clone that runs beside the member. But a reported set may also name machines
             // that were reinstalled since, or never existed.
@@ -193,12 +207,11 @@ impl WitnessSets {
         let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
         let gone = members.filter(|(set, it)| is_gone(set, it)).map(|(set, it)| (set.generation, it.node.clone()));
         self.gone = gone.map(|key| (key.clone(), self.gone.get(&key).copied().unwrap_or(now))).collect();
-        // The label is the remedy for an agent that reports falsely, so its testimony must not outweigh it.
-        let is_barred = |node: &Name| decided.nodes.get(node).is_some_and(Host::is_barred_as_witness);
         self.barred = self.members().filter(|node| is_barred(node)).cloned().collect();
         self.testimonies.retain(|node, it| it.is_open || decided.nodes.contains_key(node));
         self.identities.retain(|node, _| decided.nodes.contains_key(node));
         let doubt_until = self.changed.max(granted_end);
+        self.doubt_until = doubt_until;
         let is_cleared = self.is_in_doubt && self.have_cleared(doubt_until, now);
         self.is_in_doubt &= !is_cleared;
         let doubted = (self.is_in_doubt && now >= doubt_until).then_some(doubt_until);
@@ -408,6 +421,11 @@ impl WitnessSets {
             let failing: Vec<_> = set.members.iter().filter(|it| !self.is_responsive(set, it, now)).collect();
             if set.members.len() - failing.len() < blocking_quorum(set) {
                 unresponsive.extend(failing.into_iter().map(|it| &*it.node));
+            } else if self.is_in_doubt && now > self.doubt_until + VOUCHING_MAX {
+                // Enough members answer, but the set has a long lease, which only one Node claims.
+                let reporters = self.reporters.get(&set.generation).filter(|all| all.len() == 1);
+                let is_long = now < self.doubt_until + longest_lease(set);
+                unresponsive.extend(reporters.into_iter().flatten().filter(|_| is_long).map(Name::as_str));
             }
         }
         let nodes = Some(Vec::from_iter(unresponsive)).filter(|it| !it.is_empty())?.join(", ");

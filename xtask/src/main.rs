@@ -46,7 +46,7 @@ enum Task {
     Egress(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
     Kubelet(TestArgs),
-    /// Test tier: mixed-version clusters with the last release, and with a simulated next one
+    /// Test tier: mixed-version clusters with the releases, and with a simulated next one
     Upgrade(TestArgs),
     /// Test tier: push the artifacts of `dist` to a registry on loopback, and install from there
     Registry(TestArgs),
@@ -68,7 +68,7 @@ enum Task {
     },
     /// Fuzz the parsers with cargo-fuzz
     Fuzz(fuzz::Fuzz),
-    /// Run the lints and all test tiers, without the upgrade tests that build the last release
+    /// Run the lints and all test tiers, without the upgrade tests that build the releases
     Ci,
     /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint and the link check
     Lint,

@@ -89,10 +89,11 @@ impl World {
         let address = |last| {
             let address = IpAddr::from([192, 0, 2, last]);
             let assignment = v1::Assignment { address: address.to_string(), ..Default::default() };
-            Item { egress: "e".into(), address, pool: None, place: Place::Nowhere, assignment, at: 0 }
+            Item { egress: "e".into(), address, pool: Some("p".into()), place: Place::Nowhere, assignment, at: 0 }
         };
         let nodes = names.iter().map(|name| (name.clone(), Host { is_ready: true, ..Host::default() })).collect();
-        let decided = Placements { addresses: (0..4).map(address).collect(), nodes, ..Placements::default() };
+        let pools = vec![Pool { name: "p".into(), selector: Selector::default(), message: <_>::default() }];
+        let decided = Placements { addresses: (0..4).map(address).collect(), nodes, pools, ..Placements::default() };
         let machines =
             names.into_iter().map(|name| Machine { name, is_candidate: has_witnesses, ..Machine::default() }).collect();
         let leader = Sessions::new(OPTIONS, [], WitnessSets::new(1, None, now), now);
@@ -247,6 +248,16 @@ impl World {
         self.lead();
     }
 
+    /// A new cluster begins with new epochs, and without some sessions. A restart lease must be known: FENCING.md.
+    fn restore(&mut self, random: &mut StdRng) {
+        self.cluster += 1;
+        self.ledger.retain(|_, it| it.lease > 3_000 || random.random_bool(0.7));
+        for address in 0..4 {
+            self.place(address, random.random_range(0..4));
+        }
+        self.elect();
+    }
+
     fn lead(&mut self) -> Vec<AddressState> {
         self.leader.expire(&self.decided, self.now);
         let standings = self.leader.assign(&self.decided);
@@ -303,8 +314,11 @@ fn no_two_nodes_ever_answer_for_one_address_and_in_the_end_one_does() {
         // A stalled machine does not reach the leader, but may reach the witnesses. In an outage all are stalled.
         let mut stalled = [false; 5];
         for _ in 0..3_000 {
-            let at = random.random_range(0..5);
+            // A restore assumes that no two machines have one name.
+            let restores = seed % 5 >= 3;
+            let at = random.random_range(0..if restores { 4 } else { 5 });
             match random.random_range(0..300) {
+                0 | 1 if restores && world.witnesses.is_some() => world.restore(&mut random),
                 0 => world.elect(),
                 1..4 => stalled[at] = random.random_bool(0.4),
                 4..9 => world.place(random.random_range(0..4), at),

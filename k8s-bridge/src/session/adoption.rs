@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, Conflict, Mode};
+use holdfast_statemachine::command::Undrain;
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Name, PoolId, Source, rules};
@@ -88,6 +89,7 @@ impl<L: Ledger> Adoption<L> {
             self.pass_over(pool, why, &mut passed_over);
         }
         if is_restored {
+            self.update_egress_nodes(reconciler, &items[3]).await?;
             self.overrule(items, &mut passed_over).await?;
             self.delete_vanished_egresses(reconciler).await?;
             // Ranges that a pool kept only for the claims are leaving again.
@@ -205,6 +207,24 @@ impl<L: Ledger> Adoption<L> {
             }
         }
         Ok(gone)
+    }
+
+    /// A Node that hosts an egress IP must not lose it for the labels, the selectors or a drain of the backup.
+    async fn update_egress_nodes(&self, reconciler: &Reconciler<L>, claims: &[AdoptItem]) -> Result<(), Deposed> {
+        for kind in [Kind::ExternalIpPool, Kind::Node] {
+            reconciler.pass(self.objects.cache.keys(kind)).await?;
+        }
+        let placements =
+            claims.iter().flat_map(|it| if let AdoptItem::Egress { placed, .. } = it { &placed[..] } else { &[] });
+        let is_drained =
+            |node: &Name| self.ledger.read(|it| it.tables().nodes().get(node).is_some_and(|row| row.drained));
+        for (_, node) in placements {
+            if is_drained(node) {
+                info!(%node, "ending the backup's drain of a Node that hosts an egress IP");
+                self.act(Action::Undrain(Undrain { node: node.clone() })).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The gateway resumes when the adoption ends. By then no Egress of the backup may select the Pods of another.

@@ -21,9 +21,7 @@ struct Site {
 
 impl Site {
     fn new(seed: u64) -> Site {
-        let mut world = World::of((0..NODES).map(|at| format!("n{at}").into()).collect(), true);
-        world.decided.pools.push(Pool { name: "p".into(), selector: Selector::default(), message: <_>::default() });
-        world.decided.addresses.iter_mut().for_each(|it| it.pool = Some("p".into()));
+        let world = World::of((0..NODES).map(|at| format!("n{at}").into()).collect(), true);
         let mut site = Site { world, running: (0..NODES).collect(), random: StdRng::seed_from_u64(seed), seed };
         site.run(20);
         site
@@ -220,4 +218,23 @@ fn an_invented_witness_set_blocks_no_failover() {
         world.place(0, 0);
         assert_eq!(world.run(0..3, 20)[0], AddressState::Carried("n0".into()), "{members:?}");
     }
+}
+
+#[test]
+fn an_invented_lease_is_reported_and_a_label_ends_it_and_no_ip_is_captured() {
+    let mut world = World::new(false);
+    world.place(0, 0);
+    world.run(0..2, 10);
+    let member = |node: &str| v1::witness_set::Member { node: node.to_owned(), ..Default::default() };
+    let set = v1::WitnessSet { generation: 1, lease_ms: 600_000, members: vec![member("x"), member("y")] };
+    let (carried, lease_end) = (world.machines[0].carried.clone(), Some(world.now + LEASE));
+    world.machines[2] = Machine { name: "n2".into(), carried, lease_end, ..Machine::default() };
+    world.machines[2].witnesses.sets.push(set);
+    assert_eq!(world.run(0..3, 40)[0], AddressState::Carried("n0".into()));
+    assert_eq!(world.machines[2].carried, []);
+    assert!(world.leader.failover_blocker(world.now).is_some_and(|it| it.contains("if n2 will")));
+    bar(&mut world, "n2");
+    world.machines[2].witnesses.sets.clear();
+    world.place(0, 1);
+    assert_eq!(world.run(0..3, 6)[0], AddressState::Carried("n1".into()));
 }

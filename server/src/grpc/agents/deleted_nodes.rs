@@ -15,11 +15,18 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped, and does nothing on a follower.
 pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
+    // Without a quorum no heartbeat is accepted, although the term may go on afterwards.
+    let mut leading_since = Instant::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Some(term) = node.leads_now() else { continue };
+        let Some(term) = node.leads_now() else {
+            leading_since = Instant::now();
+            continue;
+        };
         let (agents, silence) = node.read(|it| (of_deleted_nodes(it), last_seen::silence(it.tables().agents().len())));
-        for agent in agents.into_iter().filter(|it| last_seen.is_silent(term, &it.node, silence, Instant::now())) {
+        let is_silent =
+            |node| leading_since.elapsed() >= silence && last_seen.is_silent(term, node, silence, Instant::now());
+        for agent in agents.iter().filter(|it| is_silent(&it.node)).cloned().collect::<Vec<_>>() {
             let name = agent.node.clone();
             let command =
                 Command { source: Source::Kubernetes, only_in_term: Some(term), action: Action::DeleteAgent(agent) };

@@ -6,7 +6,7 @@ use holdfast_e2e::control_plane::{ControlPlane, new_control_plane};
 use holdfast_e2e::tools::{HELMS, tool};
 use holdfast_test_support::{ROOT, Ran};
 
-/// `helm package deploy/chart` at the last release.
+/// `helm package deploy/chart` at release 0.1.0.
 const RELEASED: &str = "tests/e2e/tests/apiserver/chart-9f02e8c.tgz";
 const INSTALL: &str = "helm install holdfast deploy/chart --create-namespace";
 const UPGRADE: &str = "helm upgrade holdfast deploy/chart --reuse-values";

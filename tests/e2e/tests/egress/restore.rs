@@ -34,7 +34,9 @@ pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab:
         create(lab, tenant);
     }
     lab.expect_witnesses(&NODES);
+    lab.replicas.holdfast("drain node4");
     lab.replicas.holdfast(&format!("snapshot save {backup}"));
+    lab.replicas.holdfast("undrain node4");
 
     lab.objects.delete(Kind::Egress, "closed");
     lab.objects.patch(Kind::Egress, "shop", &json!({"spec": {"egressIPs": AT_THE_LOSS[1].2}}));
@@ -56,6 +58,7 @@ pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab:
     lab.free_controller_lease();
     expect_recovery(lab, &flows);
     flows[0].expect_no_loss();
+    assert!(lab.replicas.nodes().iter().all(|it| !it.drained), "node4 hosts an IP, so the backup's drain has ended");
 
     // A new installation over running agents has no backup at all.
     lab.replicas.lose_data();
