@@ -248,6 +248,14 @@ spec:
           annotations:
             summary: "Pods on the Node of {{ $labels.pod }} use IPs that are not allocated to them, which risks duplicate IPs."
             description: "Find the Pods in `kubectl -n {{ $labels.namespace }} logs {{ $labels.pod }}`, and delete them."
+        - alert: HoldfastFailoverBlocked
+          expr: max by (namespace) (holdfast_gateway_failover_blocked) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "Too few witnesses respond, so no egress IP could fail over."
+            description: "`kubectl holdfast status` names their Nodes. Start the agents there. If one is to stay stopped, run `kubectl label node NODE holdfast.dev/exclude-from-witnesses=true`."
         - alert: HoldfastEgressBlocked
           expr: max by (namespace) (holdfast_gateway_addresses{state="blocked"}) > 0
           for: 5m
