@@ -43,7 +43,7 @@ fn put_pod(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
         name: name("pod", n),
         node: name("node", n % NODES),
         addresses: vec![Ipv4Addr::from(0x0a00_0000 + n).into()],
-        lacks_sandbox: false,
+        needs_sandbox: false,
         is_terminating: false,
         created: n.into(),
     };

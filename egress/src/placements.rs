@@ -49,7 +49,7 @@ impl Host {
         zone(&self.labels)
     }
 
-    pub fn is_barred_as_witness(&self) -> bool {
+    pub fn is_excluded_from_witnesses(&self) -> bool {
         self.labels.get(NO_WITNESS_LABEL).is_some_and(|value| &**value == "true")
     }
 }

@@ -38,7 +38,7 @@ pub struct Routes {
     rebalanced: HashSet<Name>,
     /// The address and the port block that each Pod had of an Egress, under an earlier leader or listing.
     former: HashMap<(IpAddr, Name), (IpAddr, u32)>,
-    /// What each Pod was before the last listing, which has no labels of orphans.
+    /// The selection of each Pod before the last listing, which has no labels of orphans.
     previous: HashMap<IpAddr, PodAddress>,
     /// The Nodes that have reported all their selected Pods. An agent that has just started knows none.
     reported: HashSet<Name>,

@@ -46,8 +46,7 @@ impl Gateway {
     pub fn new(options: GatewayOptions) -> Gateway {
         let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
         drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
-        let (view, pulses, renewals, sessions, addresses, bgp_peers, failover_blocked, failover_blocker) =
-            Default::default();
+        let (view, pulses, renewals, sessions, addresses, bgp_peers, blocked, reason) = Default::default();
         let gateway = Gateway {
             options,
             view,
@@ -57,8 +56,8 @@ impl Gateway {
             addresses,
             moves,
             bgp_peers,
-            failover_blocked,
-            failover_blocker,
+            failover_blocked: blocked,
+            failover_blocker: reason,
         };
         gateway.count(&[], &[]);
         gateway.count_bgp_peers(0, 0);

@@ -71,9 +71,9 @@ pub struct WitnessSets {
     gone: HashMap<(u64, Name), Instant>,
     /// While in doubt: the Nodes that have reported each generation, and when the doubt could end at the earliest.
     reporters: HashMap<u64, BTreeSet<Name>>,
-    doubt_until: Instant,
-    /// The members that an operator has barred by a label.
-    barred: BTreeSet<Name>,
+    earliest_confirmation: Instant,
+    /// The members that an operator has excluded by a label.
+    excluded: BTreeSet<Name>,
     /// The latest time for which a roll call is needed.
     needed: Option<Instant>,
 }
@@ -93,8 +93,8 @@ impl WitnessSets {
             identities: HashMap::new(),
             gone: HashMap::new(),
             reporters: HashMap::new(),
-            doubt_until: now,
-            barred: BTreeSet::new(),
+            earliest_confirmation: now,
+            excluded: BTreeSet::new(),
             needed: None,
         }
     }
@@ -191,9 +191,9 @@ impl WitnessSets {
         now: Instant,
     ) -> bool {
         // The label is the remedy for an agent that reports falsely, so nothing that it has said counts.
-        let is_barred = |node: &Name| decided.nodes.get(node).is_some_and(Host::is_barred_as_witness);
+        let is_excluded = |node: &Name| decided.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses);
         if self.is_in_doubt {
-            self.sets.retain(|set| self.reporters.get(&set.generation).is_none_or(|all| !all.iter().all(is_barred)));
+            self.sets.retain(|set| self.reporters.get(&set.generation).is_none_or(|all| !all.iter().all(is_excluded)));
         }
         let is_gone = |set: &WitnessSet, member: &Witness| {
             // Another machine may be a clone that runs beside the member. But a reported set may also name machines
@@ -202,19 +202,21 @@ impl WitnessSets {
                 |it: &Identity| it.boot != member.boot && (it.machine == member.machine || set.key == NO_KEY);
             let host = decided.nodes.get(&member.node);
             self.identities.get(&member.node).is_some_and(is_successor)
-                || host.is_none_or(|host| host.uid != member.node_uid || host.is_stopped || host.is_barred_as_witness())
+                || host.is_none_or(|host| {
+                    host.uid != member.node_uid || host.is_stopped || host.is_excluded_from_witnesses()
+                })
         };
         let members = self.sets.iter().flat_map(|set| set.members.iter().map(move |member| (set, member)));
         let gone = members.filter(|(set, it)| is_gone(set, it)).map(|(set, it)| (set.generation, it.node.clone()));
         self.gone = gone.map(|key| (key.clone(), self.gone.get(&key).copied().unwrap_or(now))).collect();
-        self.barred = self.members().filter(|node| is_barred(node)).cloned().collect();
+        self.excluded = self.members().filter(|node| is_excluded(node)).cloned().collect();
         self.testimonies.retain(|node, it| it.is_open || decided.nodes.contains_key(node));
         self.identities.retain(|node, _| decided.nodes.contains_key(node));
-        let doubt_until = self.changed.max(granted_end);
-        self.doubt_until = doubt_until;
-        let is_cleared = self.is_in_doubt && self.have_cleared(doubt_until, now);
+        let earliest_confirmation = self.changed.max(granted_end);
+        self.earliest_confirmation = earliest_confirmation;
+        let is_cleared = self.is_in_doubt && self.have_cleared(earliest_confirmation, now);
         self.is_in_doubt &= !is_cleared;
-        let doubted = (self.is_in_doubt && now >= doubt_until).then_some(doubt_until);
+        let doubted = (self.is_in_doubt && now >= earliest_confirmation).then_some(earliest_confirmation);
         self.needed = overdue.max(doubted).map(|it| it.max(self.changed));
         is_cleared
     }
@@ -243,7 +245,7 @@ impl WitnessSets {
     /// An agent that still reports outweighs an operator's word that its Node is gone. An open stream does not.
     fn source(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<Source<'_>> {
         let testimony = self.testimonies.get(&member.node).filter(|it| it.identity.boot == member.boot);
-        let testimony = testimony.filter(|_| !self.barred.contains(&member.node));
+        let testimony = testimony.filter(|_| !self.excluded.contains(&member.node));
         let gone = self.gone.get(&(set.generation, member.node.clone()));
         let heard = testimony.map(|it| it.heard);
         let gone = gone.filter(|_| heard.is_none_or(|at| now > at + SILENCE));
@@ -349,7 +351,7 @@ impl WitnessSets {
 
     fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, decided: &Placements) -> bool {
         let is_candidate = |it: &Testimony| it.report.as_ref().is_some_and(|report| report.is_candidate);
-        let is_usable = |host: &Host| host.uid == it.node_uid && !host.is_stopped && !host.is_barred_as_witness();
+        let is_usable = |host: &Host| host.uid == it.node_uid && !host.is_stopped && !host.is_excluded_from_witnesses();
         agents.get(&it.node).is_some_and(|agent| agent.is_active_in(&it.boot))
             && self.testimonies.get(&it.node).is_none_or(is_candidate)
             && decided.nodes.get(&it.node).is_some_and(is_usable)
@@ -421,10 +423,10 @@ impl WitnessSets {
             let failing: Vec<_> = set.members.iter().filter(|it| !self.is_responsive(set, it, now)).collect();
             if set.members.len() - failing.len() < blocking_quorum(set) {
                 unresponsive.extend(failing.into_iter().map(|it| &*it.node));
-            } else if self.is_in_doubt && now > self.doubt_until + VOUCHING_MAX {
+            } else if self.is_in_doubt && now > self.earliest_confirmation + VOUCHING_MAX {
                 // Enough members answer, but the set has a long lease, which only one Node claims.
                 let reporters = self.reporters.get(&set.generation).filter(|all| all.len() == 1);
-                let is_long = now < self.doubt_until + longest_lease(set);
+                let is_long = now < self.earliest_confirmation + longest_lease(set);
                 unresponsive.extend(reporters.into_iter().flatten().filter(|_| is_long).map(Name::as_str));
             }
         }

@@ -69,7 +69,7 @@ pub const UPGRADE: Tier = Tier {
     build: build::next,
 };
 
-/// What `ci` runs of the upgrade tier. It leaves out the tests with the releases, whose builds take minutes.
+/// The upgrade tier as `ci` runs it. It leaves out the tests with the releases, whose builds take minutes.
 pub const UPGRADE_TO_NEXT: Tier = Tier { selection: "--test upgrade", prerequisites: &[], tools: &[], ..UPGRADE };
 
 pub const SIMULATION: Tier = Tier {

@@ -143,7 +143,7 @@ impl Term {
             }
         }
         if let Some(witness) = &mut report.witness {
-            if self.decided.nodes.get(&node).is_some_and(Host::is_barred_as_witness) {
+            if self.decided.nodes.get(&node).is_some_and(Host::is_excluded_from_witnesses) {
                 witness.sets.clear();
             }
             self.routes.note_applied(&node, report.applied);

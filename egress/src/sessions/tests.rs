@@ -275,10 +275,11 @@ impl World {
     }
 
     /// These machines work well for so many heartbeats, and the others are silent.
-    fn run(&mut self, machines: impl IntoIterator<Item = usize> + Clone, heartbeats: usize) -> Vec<AddressState> {
+    fn run(&mut self, machines: impl IntoIterator<Item = usize>, heartbeats: usize) -> Vec<AddressState> {
+        let machines: Vec<usize> = machines.into_iter().collect();
         for _ in 0..heartbeats {
             self.now += Duration::from_millis(500);
-            for at in machines.clone() {
+            for &at in &machines {
                 if !self.machines[at].is_heard {
                     self.connect(at);
                 }

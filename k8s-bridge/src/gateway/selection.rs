@@ -42,7 +42,7 @@ pub struct RunningPod {
     /// The addresses in its status.
     pub addresses: Vec<IpAddr>,
     /// Whether its kubelet is about to create a sandbox, which may get other addresses.
-    pub lacks_sandbox: bool,
+    pub needs_sandbox: bool,
     /// Whether its deletion was asked for.
     pub is_terminating: bool,
     /// When it was created, in seconds since the Unix epoch.
@@ -268,7 +268,7 @@ impl Selection {
         let member = self.members.get(uid).filter(|member| !member.is_deleted);
         let selected = member.and_then(|Member { pod, group, .. }| {
             let egresses = self.groups.selecting(group).filter(|it| !it.applied.is_empty())?.applied.clone();
-            let may_get_address = pod.addresses.is_empty() || pod.lacks_sandbox;
+            let may_get_address = pod.addresses.is_empty() || pod.needs_sandbox;
             let is_awaited = !pod.is_terminating && may_get_address && self.attachments(uid).next().is_none();
             Some(SelectedPod { egresses, awaited_on: is_awaited.then(|| pod.node.clone()) })
         });

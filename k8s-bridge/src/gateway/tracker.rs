@@ -318,7 +318,7 @@ impl<L: Ledger> Tracker<L> {
             name: pod.metadata.name.clone(),
             node,
             addresses: pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect(),
-            lacks_sandbox: pod.status.lacks_sandbox,
+            needs_sandbox: pod.status.needs_sandbox,
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
             created: created_at(&pod.metadata),
         };

@@ -44,12 +44,12 @@ pub struct PodStatus {
     #[serde(default, rename = "podIPs", deserialize_with = "null_is_default")]
     pub pod_ips: Vec<PodIp>,
     /// Whether its condition `PodReadyToStartContainers` is false.
-    #[serde(default, rename = "conditions", deserialize_with = "lacks_sandbox")]
-    pub lacks_sandbox: bool,
+    #[serde(default, rename = "conditions", deserialize_with = "read_sandbox_condition")]
+    pub needs_sandbox: bool,
 }
 
 /// Reads the one condition that matters, so that changes of the others make no new version of a Pod.
-fn lacks_sandbox<'de, D: Deserializer<'de>>(conditions: D) -> Result<bool, D::Error> {
+fn read_sandbox_condition<'de, D: Deserializer<'de>>(conditions: D) -> Result<bool, D::Error> {
     #[derive(Deserialize)]
     struct Condition {
         r#type: Option<Name>,

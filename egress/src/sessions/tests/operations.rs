@@ -154,7 +154,8 @@ fn a_restore_from_a_backup_of_any_age_interrupts_no_ip_for_longer_than_a_move() 
         let (mut site, mut backups) = (Site::new(seed), Vec::new());
         for _ in 0..8 {
             site.operate();
-            site.run(seed as usize % 3 + 1);
+            let heartbeats = site.random.random_range(1..4);
+            site.run(heartbeats);
             backups.push(site.back_up());
             site.settle();
         }
@@ -166,7 +167,7 @@ fn a_restore_from_a_backup_of_any_age_interrupts_no_ip_for_longer_than_a_move() 
     }
 }
 
-fn bar(world: &mut World, node: &str) {
+fn exclude(world: &mut World, node: &str) {
     world.decided.nodes.get_mut(node).expect("it exists").labels.insert(NO_WITNESS_LABEL.into(), "true".into());
 }
 
@@ -180,7 +181,7 @@ fn silent_witnesses_are_reported_and_a_label_replaces_them() {
         blocker.as_ref().is_some_and(|it| it.contains("n0, n1, n2") && it.contains(NO_WITNESS_LABEL)),
         "{blocker:?}"
     );
-    bar(&mut world, "n0");
+    exclude(&mut world, "n0");
     world.run(3..4, 30);
     assert_eq!(world.leader.failover_blocker(world.now), None);
     assert!(world.witnesses.iter().flat_map(|it| &it.sets).all(|it| it.members.is_empty()), "{:?}", world.witnesses);
@@ -201,7 +202,7 @@ fn a_witness_that_claims_to_vouch_is_reported_and_a_label_overrules_it() {
     };
     assert!(matches!(run(&mut world), AddressState::Waiting(..)));
     assert!(world.leader.failover_blocker(world.now).is_some_and(|it| it.contains("n1")));
-    bar(&mut world, "n1");
+    exclude(&mut world, "n1");
     assert_eq!(run(&mut world), AddressState::Carried("n0".into()));
 }
 
@@ -233,7 +234,7 @@ fn an_invented_lease_is_reported_and_a_label_ends_it_and_no_ip_is_captured() {
     assert_eq!(world.run(0..3, 40)[0], AddressState::Carried("n0".into()));
     assert_eq!(world.machines[2].carried, []);
     assert!(world.leader.failover_blocker(world.now).is_some_and(|it| it.contains("if n2 will")));
-    bar(&mut world, "n2");
+    exclude(&mut world, "n2");
     world.machines[2].witnesses.sets.clear();
     world.place(0, 1);
     assert_eq!(world.run(0..3, 6)[0], AddressState::Carried("n1".into()));

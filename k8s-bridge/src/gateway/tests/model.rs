@@ -56,8 +56,8 @@ fn step() -> impl Strategy<Value = Step> {
     });
     let pod = (name("pod", 5), name("ns", 2), name("node", 2), vec(address(), 0..3), any::<bool>(), 0..3_i64);
     let pod = (pod, labels(2)).prop_map(|((uid, namespace, node, addresses, is_terminating, created), labels)| {
-        let (name, lacks_sandbox) = (uid.clone(), false);
-        Step::Pod(RunningPod { name, uid, namespace, node, addresses, lacks_sandbox, is_terminating, created }, labels)
+        let (name, needs_sandbox) = (uid.clone(), false);
+        Step::Pod(RunningPod { uid, namespace, name, node, addresses, needs_sandbox, is_terminating, created }, labels)
     });
     prop_oneof![
         2 => egress.boxed(),

@@ -121,7 +121,7 @@ pub fn is_hooked(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = Rule> {
     links.iter().map(|(index, name)| Rule::any().oif(*index).oifname(name))
 }
 
-/// What is looked at. The data plane writes this part. `held` has the IPs that this Node may translate to.
+/// The hooks and the checked addresses, which the data plane writes. `held` has the IPs that this Node may translate to.
 pub fn checks(
     fenced: &Networks,
     held: impl IntoIterator<Item = IpAddr>,

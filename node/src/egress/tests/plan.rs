@@ -119,7 +119,7 @@ fn every_link_that_leads_out_of_the_node_is_an_uplink() {
         let mut node = Node::routed();
         node.link(9, "other", kind, addresses);
         let expected = if is_uplink { &["eth0", "other"][..] } else { &["eth0"] };
-        assert_eq!(Vec::from_iter(node.plan().uplinks.into_values()), expected, "{kind:?} with {addresses:?}");
+        assert_eq!(node.plan().uplinks.into_values().collect::<Vec<_>>(), expected, "{kind:?} with {addresses:?}");
     }
 }
 
