@@ -310,7 +310,10 @@ impl Agent {
     }
 
     pub fn tell(&mut self, mut told: BTreeMap<IpAddr, v1::Assignment>, hand_overs: Vec<v1::HandOver>) {
-        self.inherited.retain(|address, _| told.get_mut(address).map(|it| it.is_continued = true).is_some());
+        self.inherited.retain(|address, _| told.contains_key(address));
+        for (address, assignment) in &mut told {
+            assignment.is_continued = self.inherited.contains_key(address);
+        }
         self.may_hold.iter_mut().for_each(|held| held.extend(told.keys()));
         if let Some(stream) = &mut self.stream {
             stream.has_new_assignments |= self.told != told;

@@ -3,6 +3,9 @@
 //! Any majority of a witness set can renew a lease. The leader therefore needs answers from a *blocking quorum*, which
 //! intersects every majority. `egress/FENCING.md` has the safety argument. No clock and no I/O.
 
+mod messages;
+mod selection;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -12,8 +15,8 @@ use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 
-use crate::lease::{Agent, Identity, millis, with_margin};
-use crate::options::LEASE_MAX;
+use self::messages::{from_message, to_message};
+use crate::lease::{Agent, Identity, with_margin};
 use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
 
 /// A lone witness would keep its own addresses for ever if it failed.
@@ -25,11 +28,8 @@ const CALL_PAUSE: Duration = Duration::from_millis(250);
 const SILENCE: Duration = Duration::from_secs(1);
 /// A witness vouches for 5 s after an outage. One that has not stopped after this long counts as unresponsive.
 const VOUCHING_MAX: Duration = Duration::from_secs(10);
-/// Generations are milliseconds since 1970. A reported one must leave room for its successors.
-const GENERATION_MAX: u64 = u64::MAX / 2;
 /// The key of a set that an agent has reported. Such a set never becomes current, so it needs none.
 const NO_KEY: [u8; 32] = [0; 32];
-const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// What an agent has reported on its latest stream.
 #[derive(Debug)]
@@ -321,61 +321,6 @@ impl WitnessSets {
         self.proposed = None;
     }
 
-    /// The set that is to replace the current one, if that no longer fits.
-    fn next_set(
-        &self,
-        agents: &BTreeMap<Name, Agent>,
-        decided: &Placements,
-        isolated: &BTreeSet<Name>,
-        blank: &WitnessSet,
-        now: Instant,
-    ) -> Option<WitnessSet> {
-        let current = self.sets.last();
-        let fits = |members: &[Witness]| {
-            current.map_or(members.is_empty(), |it| self.are_own && it.members == members && it.lease == blank.lease)
-        };
-        let is_eligible = |it: &Witness| self.is_eligible(it, agents, decided) && !isolated.contains(&it.node);
-        if fits(&self.choose(decided, is_eligible)) {
-            return None;
-        }
-        // A member that is silent but not yet lost is no reason for a new set, but must not be in one.
-        let is_heard = |node: &Name| {
-            let is_in_time =
-                |it: &Testimony| now < it.heard + SILENCE || agents.get(node).is_some_and(|it| !it.is_awake());
-            self.testimonies.get(node).is_some_and(|it| it.is_open && is_in_time(it))
-        };
-        let members = self.choose(decided, |it| is_eligible(it) && is_heard(&it.node));
-        let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
-        (!fits(&members)).then_some(WitnessSet { generation, members, ..*blank })
-    }
-
-    fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, decided: &Placements) -> bool {
-        let is_candidate = |it: &Testimony| it.report.as_ref().is_some_and(|report| report.is_candidate);
-        let is_usable = |host: &Host| host.uid == it.node_uid && !host.is_stopped && !host.is_excluded_from_witnesses();
-        agents.get(&it.node).is_some_and(|agent| agent.is_active_in(&it.boot))
-            && self.testimonies.get(&it.node).is_none_or(is_candidate)
-            && decided.nodes.get(&it.node).is_some_and(is_usable)
-    }
-
-    /// The present members that still serve, and others from the zones that have the fewest.
-    fn choose(&self, decided: &Placements, serves: impl Fn(&Witness) -> bool) -> Vec<Witness> {
-        let present = self.sets.last().into_iter().flat_map(|set| &set.members);
-        let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();
-        let zone = |it: &Witness| decided.nodes.get(&it.node).and_then(|host| host.labels.get(ZONE));
-        while members.len() < WitnessSet::MEMBERS_MAX {
-            let open =
-                self.testimonies.iter().filter(|(node, it)| it.is_open && members.iter().all(|it| it.node != **node));
-            let others = open.filter_map(|(node, it)| {
-                let Identity { machine, boot } = it.identity.clone();
-                Some(Witness { node: node.clone(), node_uid: decided.nodes.get(node)?.uid.clone(), machine, boot })
-            });
-            let rank = |it: &Witness| (members.iter().filter(|other| zone(other) == zone(it)).count(), it.node.clone());
-            let Some(next) = others.filter(&serves).min_by_key(rank) else { break };
-            members.push(next);
-        }
-        if members.len() < MEMBERS_MIN { Vec::new() } else { members }
-    }
-
     /// The members for which there is a roll call to send.
     pub fn to_call(&self, now: Instant) -> impl Iterator<Item = &Name> {
         self.members().filter(move |node| self.is_to_call(node, now))
@@ -465,33 +410,4 @@ fn blocking_quorum(set: &WitnessSet) -> usize {
 
 fn longest_lease(set: &WitnessSet) -> Duration {
     with_margin(Duration::from_millis(set.lease))
-}
-
-fn to_message(set: &WitnessSet) -> v1::WitnessSet {
-    let member = |it: &Witness| v1::witness_set::Member {
-        node: it.node.to_string(),
-        node_uid: it.node_uid.to_string(),
-        machine: it.machine.to_string(),
-        boot: it.boot.to_string(),
-    };
-    v1::WitnessSet {
-        generation: set.generation,
-        lease_ms: set.lease,
-        members: set.members.iter().map(member).collect(),
-    }
-}
-
-/// `None` for a set that no leader can have made.
-fn from_message(set: &v1::WitnessSet) -> Option<WitnessSet> {
-    let member = |it: &v1::witness_set::Member| {
-        let [node, node_uid, machine, boot] =
-            [&it.node, &it.node_uid, &it.machine, &it.boot].map(|it| Name::from(it.as_str()));
-        let fits = (1..=253).contains(&node.len()) && [&node_uid, &machine, &boot].iter().all(|it| it.len() <= 512);
-        fits.then_some(Witness { node, node_uid, machine, boot })
-    };
-    let members: Vec<_> = set.members.iter().map(member).collect::<Option<_>>()?;
-    let fits = (members.is_empty() || (MEMBERS_MIN..=WitnessSet::MEMBERS_MAX).contains(&members.len()))
-        && set.lease_ms <= millis(LEASE_MAX)
-        && set.generation <= GENERATION_MAX;
-    fits.then_some(WitnessSet { generation: set.generation, lease: set.lease_ms, key: NO_KEY, members })
 }

@@ -1,0 +1,70 @@
+//! Chooses the members of the next witness set.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::witness::{Witness, WitnessSet};
+
+use super::{MEMBERS_MIN, SILENCE, Testimony, WitnessSets};
+use crate::lease::{Agent, Identity};
+use crate::placements::{Host, Placements};
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+impl WitnessSets {
+    /// The set that is to replace the current one, if that no longer fits.
+    pub(super) fn next_set(
+        &self,
+        agents: &BTreeMap<Name, Agent>,
+        decided: &Placements,
+        isolated: &BTreeSet<Name>,
+        blank: &WitnessSet,
+        now: Instant,
+    ) -> Option<WitnessSet> {
+        let current = self.sets.last();
+        let fits = |members: &[Witness]| {
+            current.map_or(members.is_empty(), |it| self.are_own && it.members == members && it.lease == blank.lease)
+        };
+        let is_eligible = |it: &Witness| self.is_eligible(it, agents, decided) && !isolated.contains(&it.node);
+        if fits(&self.choose(decided, is_eligible)) {
+            return None;
+        }
+        // A member that is silent but not yet lost is no reason for a new set, but must not be in one.
+        let is_heard = |node: &Name| {
+            let is_in_time =
+                |it: &Testimony| now < it.heard + SILENCE || agents.get(node).is_some_and(|it| !it.is_awake());
+            self.testimonies.get(node).is_some_and(|it| it.is_open && is_in_time(it))
+        };
+        let members = self.choose(decided, |it| is_eligible(it) && is_heard(&it.node));
+        let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
+        (!fits(&members)).then_some(WitnessSet { generation, members, ..*blank })
+    }
+
+    fn is_eligible(&self, it: &Witness, agents: &BTreeMap<Name, Agent>, decided: &Placements) -> bool {
+        let is_candidate = |it: &Testimony| it.report.as_ref().is_some_and(|report| report.is_candidate);
+        let is_usable = |host: &Host| host.uid == it.node_uid && !host.is_stopped && !host.is_excluded_from_witnesses();
+        agents.get(&it.node).is_some_and(|agent| agent.is_active_in(&it.boot))
+            && self.testimonies.get(&it.node).is_none_or(is_candidate)
+            && decided.nodes.get(&it.node).is_some_and(is_usable)
+    }
+
+    /// The present members that still serve, and others from the zones that have the fewest.
+    fn choose(&self, decided: &Placements, serves: impl Fn(&Witness) -> bool) -> Vec<Witness> {
+        let present = self.sets.last().into_iter().flat_map(|set| &set.members);
+        let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();
+        let zone = |it: &Witness| decided.nodes.get(&it.node).and_then(|host| host.labels.get(ZONE));
+        while members.len() < WitnessSet::MEMBERS_MAX {
+            let open =
+                self.testimonies.iter().filter(|(node, it)| it.is_open && members.iter().all(|it| it.node != **node));
+            let others = open.filter_map(|(node, it)| {
+                let Identity { machine, boot } = it.identity.clone();
+                Some(Witness { node: node.clone(), node_uid: decided.nodes.get(node)?.uid.clone(), machine, boot })
+            });
+            let rank = |it: &Witness| (members.iter().filter(|other| zone(other) == zone(it)).count(), it.node.clone());
+            let Some(next) = others.filter(&serves).min_by_key(rank) else { break };
+            members.push(next);
+        }
+        if members.len() < MEMBERS_MIN { Vec::new() } else { members }
+    }
+}
