@@ -22,8 +22,8 @@ pub const CASES: &[Case<Runtime>] = &[
     case!(async an_interface_is_added_again_after_its_del),
     case!(async a_runtime_with_an_old_version_and_no_uid_is_served),
     case!(async a_sandbox_outlives_the_journal_and_ends_with_its_namespace),
-    case!(async kills_at_random_points),
     case!(async the_attachments_of_a_deleted_node_last_until_its_agent_is_silent),
+    case!(async kills_at_random_points),
     case!(mode_antrea_refuses_the_plugin),
 ];
 
