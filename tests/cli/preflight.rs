@@ -47,6 +47,9 @@ impl Cluster {
                 let git = format!("v1.{}.0", self.minor);
                 (200, json!({"major": "1", "minor": self.minor, "gitVersion": git}))
             }
+            ["apis"] => (200, json!({"groups": self.lists.get("groups").unwrap_or(&json!([]))})),
+            // A group without CRDs has no handler, so its 404 is no Status.
+            ["apis", "crd.antrea.io", ..] => (404, json!("404 page not found")),
             [.., "selfsubjectaccessreviews"] => (201, json!({"spec": {}, "status": {"allowed": true}})),
             ["api", _, resource] | ["apis", _, _, resource] => match self.lists.get(resource) {
                 Some(Value::Number(code)) => failure(code.as_u64().expect("a status code"), Value::Null),
@@ -119,6 +122,13 @@ fn missing_crds_fail_unless_the_chart_installs_them() {
 }
 
 #[test]
+fn a_404_for_a_group_that_exists_fails_without_blaming_rbac() {
+    let versions = json!([{"groupVersion": "crd.antrea.io/v1beta1", "version": "v1beta1"}]);
+    let cluster = Cluster::new().with("groups", json!([{"name": "crd.antrea.io", "versions": versions}]));
+    cluster.expect("", 1, &["antrea-controller: cannot be read: 404", "check that kubectl can read it"]);
+}
+
+#[test]
 fn the_replicas_need_a_provisioner_or_volumes_or_local_storage() {
     let cluster = Cluster::new().with("storageclasses", json!([class("fast", "example.com/disks", false)]));
     let remedies = ["fail    storage: there is no default StorageClass", "storage.local.enabled=true", "one of: fast"];
@@ -169,11 +179,23 @@ fn old_kernels_and_runtimes_fail_only_what_needs_them() {
     let kernel = |version| Cluster::new().with_node("/status/nodeInfo/kernelVersion", json!(version));
     let cluster = kernel("5.4.0-200-generic");
     cluster.expect("", 0, &["warning kernels"]);
-    cluster.expect("--egress-gateway", 1, &["needs Linux 5.18, but a has 5.4.0-200-generic", "upgrade these kernels"]);
+    cluster.expect("--egress-gateway", 1, &["but a has 5.4.0-200-generic", "upgrade these kernels"]);
     let cluster = cluster.with_node("/metadata/labels/rack", json!("2"));
     cluster.expect("--egress-gateway --agent-node-selector rack=1", 0, &[]);
-    kernel("5.18.0").expect("--egress-gateway", 0, &[]);
-    kernel("5.14.0-503.el9.x86_64").expect("--egress-gateway", 0, &["warning kernels", "backports"]);
+    for supported in ["5.18.0", "5.14.0-427.13.1.el9_4.x86_64", "5.14.0-503.el9.x86_64", "6.12.0-1.el9uek.x86_64"] {
+        kernel(supported).expect("--egress-gateway", 0, &[]);
+    }
+    for unsupported in [
+        "5.14.0-70.13.1.el9_0.x86_64",
+        "5.14.0-284.30.1.el9_2.x86_64",
+        "5.15.0-503.146.5.el9uek.x86_64",
+        "5.14.0-1059-oem",
+        "4.18.0-553.el8_10.x86_64",
+        "custom",
+    ] {
+        kernel(unsupported).expect("--egress-gateway", 1, &["RHEL 9.4", unsupported]);
+    }
+    Cluster::new().with("nodes", json!(403)).expect("--egress-gateway", 1, &["fail    Nodes: cannot be read"]);
     let runtime = |version| Cluster::new().with_node("/status/nodeInfo/containerRuntimeVersion", json!(version));
     runtime("containerd://1.5.9").expect("--ipam", 1, &["needs containerd 1.6"]);
     runtime("containerd://1.7.23-k3s2").expect("--ipam", 0, &["warning container runtimes", "use cniVersion 1.0.0"]);
@@ -197,7 +219,8 @@ fn a_cni_that_bypasses_netfilter_fails_the_gateway() {
 
 #[test]
 fn an_account_that_may_not_read_storage_classes_gets_a_warning() {
-    Cluster::new().with("storageclasses", json!(403)).expect("", 0, &["warning storage: cannot be read: 403"]);
+    let texts = ["warning storage: cannot be read: 403", "use a kubeconfig with RBAC permission"];
+    Cluster::new().with("storageclasses", json!(403)).expect("", 0, &texts);
 }
 
 #[test]

@@ -26,6 +26,12 @@ impl Finding {
 
     /// Something that could not be read.
     pub fn unknown(about: impl Into<String>, error: &str) -> Finding {
-        Finding::unfit(about, format!("cannot be read: {error}"), "use a kubeconfig with RBAC permission to read it")
+        // An error of the API server is described with its status code.
+        let todo = if error.split([' ', ':']).any(|word| word == "403") {
+            "use a kubeconfig with RBAC permission to read it"
+        } else {
+            "check that kubectl can read it with the same kubeconfig, and run preflight again"
+        };
+        Finding::unfit(about, format!("cannot be read: {error}"), todo)
     }
 }

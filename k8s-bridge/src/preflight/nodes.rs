@@ -10,8 +10,10 @@ use super::finding::Finding;
 use super::plan::{Plan, Storage};
 use crate::requests::list_all;
 
-/// The Egress gateway marks its addresses with `IFA_PROTO`, which Linux has from this version on.
+/// The oldest Linux that the Egress gateway supports. Its fence needs the netdev egress hook, which 5.15 lacks.
 const GATEWAY_KERNEL: (u32, u32) = (5, 18);
+/// The build of RHEL 9.4's kernel. That of 9.2 has the hook, but not the fixes to nftables that `egress/FENCING.md` needs.
+const GATEWAY_RHEL_9_BUILD: u32 = 427;
 /// The first containerd that runs networks of `cniVersion` 1.0.0, and the first that runs 1.1.0.
 const CONTAINERD_CNI_1_0: (u32, u32) = (1, 6);
 const CONTAINERD_CNI_1_1: (u32, u32) = (2, 0);
@@ -38,7 +40,7 @@ pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
     };
     match list_all(&Api::<Node>::all(client.clone()), summary).await {
         Ok(nodes) => vec![Check::new(scheduling(&nodes, plan), is_new), kernels(&nodes, plan), runtimes(&nodes, plan)],
-        Err(error) => vec![Check::unknown("Nodes", &error)],
+        Err(error) => vec![Check::new(Finding::unknown("Nodes", &error), plan.egress_gateway)],
     }
 }
 
@@ -91,18 +93,24 @@ fn scheduling(nodes: &[Summary], plan: &Plan) -> Finding {
 fn kernels(nodes: &[Summary], plan: &Plan) -> Check {
     let about = "kernels";
     let versions = Versions::of(nodes, |system| &system.kernel_version);
-    let old = versions.that(|version| is_older(version, GATEWAY_KERNEL));
-    if old.is_empty() {
+    let unsupported = versions.that(|version| !supports_gateway(version));
+    if unsupported.is_empty() {
         return Finding::fit(about, versions.distinct()).into();
     }
     let (major, minor) = GATEWAY_KERNEL;
-    let found = format!("the Egress gateway needs Linux {major}.{minor}, but {}", some_of(&old));
-    // Red Hat backports features to 5.14, so only the agent's own probe can tell.
-    if versions.that(|version| is_older(version, GATEWAY_KERNEL) && !version.contains(".el9")).is_empty() {
-        let todo = "these kernels may have backports: after the install, check the agents with `holdfast node list`";
-        return Check::new(Finding::unfit(about, found, todo), false);
-    }
+    let found = format!(
+        "the Egress gateway needs Linux {major}.{minor} or the kernel of RHEL 9.4 (5.14.0-{GATEWAY_RHEL_9_BUILD}), but {}",
+        some_of(&unsupported)
+    );
     Check::new(Finding::unfit(about, found, upgrade("kernels")), plan.egress_gateway)
+}
+
+/// Whether a kernel is known to have the gateway's features. Rocky, Alma and RHCOS number their builds as RHEL does.
+fn supports_gateway(version: &str) -> bool {
+    match version.strip_prefix("5.14.0-").filter(|release| release.contains(".el9")) {
+        Some(release) => release.split('.').next().and_then(|build| build.parse().ok()) >= Some(GATEWAY_RHEL_9_BUILD),
+        None => parse_version(version) >= Some(GATEWAY_KERNEL),
+    }
 }
 
 fn runtimes(nodes: &[Summary], plan: &Plan) -> Check {
@@ -150,10 +158,15 @@ impl<'a> Versions<'a> {
     }
 }
 
-/// Compares the first two numbers of a version such as `5.15.0-91-generic`. One without them is not older.
+/// A version that cannot be parsed is not older.
 fn is_older(version: &str, than: (u32, u32)) -> bool {
-    let mut numbers = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit()).map(str::parse::<u32>);
-    matches!((numbers.next(), numbers.next()), (Some(Ok(major)), Some(Ok(minor))) if (major, minor) < than)
+    parse_version(version).is_some_and(|it| it < than)
+}
+
+/// The first two numbers of a version such as `5.15.0-91-generic`.
+fn parse_version(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit()).map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 fn some_of(items: &[String]) -> String {

@@ -74,6 +74,19 @@ impl Component {
     }
 }
 
+/// Whether API discovery lists a resource.
+async fn is_served(client: &Client, resource: &ApiResource) -> Result<bool, kube::Error> {
+    match client.list_api_group_resources(&resource.api_version).await {
+        Ok(served) => Ok(served.resources.iter().any(|it| it.name == resource.plural)),
+        // A group without CRDs gets the same plain 404 that a proxy might send, so only the list of groups can tell.
+        Err(error) => {
+            let groups = client.list_api_groups().await?.groups;
+            let mut versions = groups.iter().flat_map(|group| &group.versions);
+            if versions.any(|it| it.group_version == resource.api_version) { Err(error) } else { Ok(false) }
+        }
+    }
+}
+
 impl AntreaController {
     /// Antrea's controller. `None` if it has never run here.
     pub async fn find(client: &Client) -> Result<Option<AntreaController>, kube::Error> {
@@ -85,8 +98,7 @@ impl AntreaController {
             Ok(info) => Ok(info.ok().and_then(|info| AntreaController::of(&info))),
             Err(error) => {
                 // Where Antrea never was, its kind is not defined. No answer about an object can prove that.
-                let defined = client.list_api_group_resources(&resource.api_version).await?;
-                if defined.resources.iter().any(|it| it.name == resource.plural) { Err(error) } else { Ok(None) }
+                if is_served(client, &resource).await? { Err(error) } else { Ok(None) }
             }
         }
     }
