@@ -9,7 +9,7 @@ use netlink_packet_route::route::RouteHeader;
 use netlink_sys::{Socket, protocols};
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 
-use super::network::{IFA_PROTO, PROTOCOL};
+use super::network::{PROTOCOL, has_our_mark};
 use super::socket::Attributes;
 
 /// `RTNLGRP_LINK` and `RTNLGRP_NEIGH`, and for each family `IFADDR`, `ROUTE`, `RULE` and `NETCONF`.
@@ -80,7 +80,7 @@ fn concerns_routing(kind: u16, payload: &[u8]) -> bool {
 /// The agent renews such an address several times in each lease.
 fn is_advertised(address: Attributes) -> bool {
     let flags = address.array(IFA_FLAGS).map_or(0, u32::from_ne_bytes);
-    address.array(IFA_PROTO) == Some([PROTOCOL]) && flags & AddressFlags::Noprefixroute.bits() == 0
+    has_our_mark(address) && flags & AddressFlags::Noprefixroute.bits() == 0
 }
 
 fn concerns_tables(_: u16, payload: &[u8]) -> bool {

@@ -16,6 +16,8 @@ use super::socket::{Attributes, Netlink};
 
 /// The protocol number that marks addresses, routes and rules as the agent's own.
 pub const PROTOCOL: u8 = 76;
+/// The metric that marks the agent's addresses too, because RHEL 9 ignores `IFA_PROTO`.
+pub(super) const ADDRESS_METRIC: u32 = 760_076;
 
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
@@ -27,7 +29,8 @@ const IFLA_IFALIAS: u16 = 20;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
-pub(super) const IFA_PROTO: u16 = 11;
+const IFA_RT_PRIORITY: u16 = 9;
+const IFA_PROTO: u16 = 11;
 const RTA_DST: u16 = 1;
 const RTA_TABLE: u16 = 15;
 
@@ -152,9 +155,14 @@ fn address(payload: &[u8]) -> Option<Address> {
         link: header.index,
         network: IpNet::new(address, header.prefix_len).ok()?,
         is_global: header.scope == AddressScope::Universe,
-        is_ours: attributes.array(IFA_PROTO) == Some([PROTOCOL]),
+        is_ours: has_our_mark(attributes),
         seconds_left: u32::from_ne_bytes(*attributes.get(IFA_CACHEINFO)?.0.get(4..)?.first_chunk()?),
     })
+}
+
+/// Whether the agent has added this address. Agents before 0.3.0 set only the protocol.
+pub(super) fn has_our_mark(address: Attributes) -> bool {
+    address.array(IFA_PROTO) == Some([PROTOCOL]) || address.array(IFA_RT_PRIORITY) == Some(ADDRESS_METRIC.to_ne_bytes())
 }
 
 fn route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {

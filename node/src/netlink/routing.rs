@@ -14,7 +14,7 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteScope, Rout
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage};
 
 use super::ip::Family;
-use super::network::{PROTOCOL, Route};
+use super::network::{ADDRESS_METRIC, PROTOCOL, Route};
 use super::socket::{Attributes, Netlink};
 
 const FRA_IIFNAME: u16 = 3;
@@ -41,6 +41,7 @@ fn put(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32, flags: Addre
         AddressAttribute::CacheInfo(lifetimes),
         AddressAttribute::Flags(flags),
         AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)),
+        AddressAttribute::RoutePriority(ADDRESS_METRIC),
     ]);
     netlink.request(format!("adding {address}"), NLM_F_CREATE | NLM_F_REPLACE, NewAddress(message))
 }

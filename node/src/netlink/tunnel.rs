@@ -71,14 +71,8 @@ impl Tunnel {
             (message.header.flags, message.header.change_mask) = (flags, flags);
             netlink.request(format!("opening {NAME} on UDP port {}", self.port), 0, SetLink(message))?;
         }
-        match network.addresses.iter().find(|it| it.link == index && it.network.addr() == ADDRESS) {
-            None => put_address(netlink, index, ADDRESS, u32::MAX)?,
-            Some(address) if address.is_ours => {}
-            Some(_) => {
-                return Err(io::Error::other(
-                    "the kernel does not support IFA_PROTO on addresses: Linux 5.18 or later is required",
-                ));
-            }
+        if !network.addresses.iter().any(|it| it.link == index && it.network.addr() == ADDRESS) {
+            put_address(netlink, index, ADDRESS, u32::MAX)?;
         }
         self.set_peers(netlink, index).map(|()| index)
     }

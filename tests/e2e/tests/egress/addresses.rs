@@ -4,7 +4,7 @@ use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{Neighbour, Node, Outside, Pod};
-use holdfast_e2e::lab::host::{MAIN, SECOND, SELECTED, V4, V6, ip};
+use holdfast_e2e::lab::host::{Dual, MAIN, SECOND, SELECTED, V4, V6, ip};
 use holdfast_e2e::lab::route::{Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
 use serde_json::json;
@@ -157,4 +157,22 @@ pub fn a_refused_address_fails_alone(lab: &mut Lab) {
     lab.objects.create_egress_with("refused", &[Pod(1, 'b')], json!({"externalIPPool": "refused"}));
     lab.objects.expect_unassigned("refused", "Permission denied");
     lab.objects.expect_assigned("main", 2);
+}
+
+/// On RHEL 9 the metric is the only mark, as on the addresses that this test adds.
+pub fn the_agent_recognises_its_addresses_by_their_metric(lab: &mut Lab) {
+    lab.main_egress_on(1);
+    let foreign = ["10.88.50.3", "fd88::50:3"].map(ip);
+    let leftover = ["10.88.50.4", "fd88::50:4"].map(ip);
+    for family in [V4, V6] {
+        let show = |addresses: Dual| Node(1).shell(&format!("ip -oneline address show to {}", addresses[family]));
+        let hosted = show(MAIN);
+        let metric = hosted.split_whitespace().skip_while(|word| *word != "metric").nth(1).expect(&hosted);
+        for (address, metric) in [(foreign[family], "1024"), (leftover[family], metric)] {
+            Node(1).shell(&format!("ip address add {address} dev eth0 metric {metric} preferred_lft 0"));
+        }
+        until("the agent removes what it does not host", || show(leftover), String::is_empty);
+    }
+    // This fails if the agent has removed them too.
+    Node(1).change_addresses("delete", foreign);
 }

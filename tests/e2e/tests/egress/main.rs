@@ -59,6 +59,7 @@ fn main() -> ExitCode {
         case!(addresses::a_vlan_and_an_unknown_subnet_are_refused),
         case!(addresses::a_pool_does_not_take_a_static_address_from_its_node),
         case!(addresses::a_refused_address_fails_alone),
+        case!(addresses::the_agent_recognises_its_addresses_by_their_metric),
         case!(health::a_node_that_passes_no_traffic_is_not_eligible),
         case!(health::only_nodes_with_a_working_link_to_its_network_serve_a_pool),
         case!(health::a_cordoned_node_hands_its_addresses_over_if_another_has_room),
