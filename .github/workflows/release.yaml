@@ -21,16 +21,16 @@ jobs:
           - {architecture: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Compare the tag with Cargo.toml
         run: |
           version=$(cargo pkgid --locked --package holdfast | sed 's/.*[#@]//')
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "the tag $GITHUB_REF_NAME is not v$version"; exit 1; }
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
           go-version-file: xtask/go/go.mod
           cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - name: Build, and on amd64 install from a registry
         env:
           ARCHITECTURE: ${{ matrix.architecture }}
@@ -40,7 +40,7 @@ jobs:
           as_root cargo xtask packages
           as_root cargo xtask dist --repository "${REGISTRY:+$REGISTRY/}holdfast"
           [ "$ARCHITECTURE" != amd64 ] || as_root cargo xtask registry
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           path: target/artifacts
@@ -52,7 +52,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
       - name: Merge the artifacts
         run: |
           for architecture in amd64 arm64; do

@@ -12,16 +12,16 @@ jobs:
   xtask:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tier builds the releases.
           fetch-depth: 0
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
           go-version-file: xtask/go/go.mod
           cache-dependency-path: xtask/go/go.sum
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/cache@v4
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/cache@v6
         with:
           path: ~/.cache/holdfast/tools
           # Each task installs only the tools that it needs, so each has a cache of its own.
