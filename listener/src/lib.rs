@@ -12,9 +12,11 @@
 //! | `pool` | connections by client, and the choice of the one to close |
 //! | `admission` | a listener's anonymous and authenticated connections |
 //! | `listener` | the accept loop |
+//! | `bind` | dual-stack listening sockets |
 //! | `http` | the server of metrics and health |
 
 mod admission;
+mod bind;
 mod http;
 mod limits;
 mod listener;
@@ -22,6 +24,7 @@ mod pool;
 mod socket;
 
 pub use admission::Ticket;
+pub use bind::bind_tcp;
 pub use http::serve_http;
 pub use limits::{Limits, raise_open_files};
 pub use listener::{Accept, Listener};

@@ -17,8 +17,8 @@ use crate::socket::Socket;
 
 /// The pause after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The most connections that are taken from the backlog at the end: Linux's default `somaxconn`.
-const BACKLOG: usize = 4_096;
+/// The most connections that wait to be accepted: Linux's default `somaxconn`.
+pub(crate) const BACKLOG: u32 = 4_096;
 
 /// A listening socket.
 pub trait Accept {
@@ -33,7 +33,7 @@ impl Accept for TcpListener {
     type Stream = TcpStream;
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
-        TcpListener::poll_accept(self, cx).map_ok(|(stream, from)| (without_delay(stream), from))
+        TcpListener::poll_accept(self, cx).map_ok(|(stream, from)| (without_delay(stream), unmap_ipv4(from)))
     }
 }
 
@@ -44,6 +44,12 @@ impl Accept for UnixListener {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(UnixStream, SocketAddr)>> {
         UnixListener::poll_accept(self, cx).map_ok(|(stream, _)| (stream, (Ipv4Addr::LOCALHOST, 0).into()))
     }
+}
+
+/// A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
+fn unmap_ipv4(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 fn without_delay(stream: TcpStream) -> TcpStream {
@@ -96,7 +102,7 @@ impl Listener<TcpListener> {
         let Ok(socket) = self.socket.into_std() else { return Vec::new() };
         let admit = |(stream, from): (std::net::TcpStream, SocketAddr)| {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)).ok()?;
-            Some((Socket::new(without_delay(stream), from.ip(), &self.admission), from))
+            Some((Socket::new(without_delay(stream), from.ip(), &self.admission), unmap_ipv4(from)))
         };
         (0..BACKLOG).map_while(|_| socket.accept().ok()).filter_map(admit).collect()
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_api::v1::AgentId;
 use holdfast_cni::Directory;
-use tokio::net::{TcpListener, UnixDatagram, UnixListener};
+use tokio::net::{UnixDatagram, UnixListener};
 use tokio::task::JoinSet;
 
 use crate::controller::{Controller, Replicas};
@@ -90,7 +90,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
     let mut tasks = JoinSet::new();
     if let Some(address) = metrics_listen {
         let unbound = |error| io::Error::other(format!("metrics-listen: {address}: {error}"));
-        tasks.spawn(health.clone().serve(TcpListener::bind(&address).await.map_err(unbound)?));
+        tasks.spawn(health.clone().serve(holdfast_listener::bind_tcp(&address).await.map_err(unbound)?));
     }
     let adds = Adds { group: group.clone(), journal: journal.clone(), health: health.clone(), wait: add_wait };
     tasks.spawn(adds.serve(socket));

@@ -32,6 +32,8 @@ pub struct Host {
     pub sysctls: PathBuf,
     /// Where containerd and CRI-O mount the network namespaces of Pods.
     pub netns: PathBuf,
+    /// Whether the primary IP family of Services is IPv6.
+    pub has_ipv6_services: bool,
     pub links: fn() -> io::Result<BTreeMap<u32, Link>>,
 }
 
@@ -40,6 +42,7 @@ impl Default for Host {
         Host {
             sysctls: "/proc/sys".into(),
             netns: "/var/run/netns".into(),
+            has_ipv6_services: std::env::var("KUBERNETES_SERVICE_HOST").is_ok_and(|host| host.contains(':')),
             links: || Network::links(&Netlink::route_reader()?),
         }
     }
@@ -151,7 +154,12 @@ impl Inspector {
     }
 
     fn check_sysctls(&self, bridge: &Bridge) -> Vec<String> {
-        let forwarding = (!bridge.is_gateway).then_some("net.ipv4.ip_forward");
+        let (forwarding, bridge_netfilter) = if self.host.has_ipv6_services {
+            ("net.ipv6.conf.all.forwarding", "net.bridge.bridge-nf-call-ip6tables")
+        } else {
+            ("net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables")
+        };
+        let forwarding = (!bridge.is_gateway).then_some(forwarding);
         let check = |name: &str| {
             let (value, first) = match fs::read_to_string(self.host.sysctls.join(name.replace('.', "/"))) {
                 Ok(value) if value.trim() != "0" => return None,
@@ -160,7 +168,7 @@ impl Inspector {
             };
             Some(format!("the sysctl {name} is {value}, so Pods on a bridge cannot reach Services: {first}set it to 1"))
         };
-        forwarding.into_iter().chain(["net.bridge.bridge-nf-call-iptables"]).filter_map(check).collect()
+        forwarding.into_iter().chain([bridge_netfilter]).filter_map(check).collect()
     }
 
     /// The agent cannot read the runtime's settings. But Pods that no network of the directory explains give it away.

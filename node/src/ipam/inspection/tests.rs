@@ -43,7 +43,7 @@ impl Node {
             conf_dir: at("net.d"),
             ignored_checks: Vec::new(),
         };
-        let host = Host { sysctls: at("sys"), netns: at("netns"), links: || Ok(links()) };
+        let host = Host { sysctls: at("sys"), netns: at("netns"), has_ipv6_services: false, links: || Ok(links()) };
         let node = Node { installation, inspector: Inspector { host, ..Inspector::default() }, root };
         node.write("wanted/10-pods.conflist", EXAMPLE);
         node.write("sys/net/ipv4/ip_forward", "1\n");

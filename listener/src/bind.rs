@@ -1,0 +1,28 @@
+//! Opens TCP listening sockets.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV6};
+
+use rustix::io::Errno;
+use rustix::net::sockopt::set_ipv6_v6only;
+use tokio::net::{TcpListener, TcpSocket};
+
+use crate::listener::BACKLOG;
+
+/// Listens on `HOST:PORT`. The host `[::]` stands for all addresses of both families, whatever `net.ipv6.bindv6only`
+/// says, and also on a kernel without IPv6.
+pub async fn bind_tcp(address: &str) -> io::Result<TcpListener> {
+    let Some(wildcard) = address.parse::<SocketAddrV6>().ok().filter(|it| it.ip().is_unspecified()) else {
+        return TcpListener::bind(address).await;
+    };
+    let socket = match TcpSocket::new_v6() {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => {
+            return TcpListener::bind((Ipv4Addr::UNSPECIFIED, wildcard.port())).await;
+        }
+        socket => socket?,
+    };
+    set_ipv6_v6only(&socket, false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(wildcard.into())?;
+    socket.listen(BACKLOG)
+}
