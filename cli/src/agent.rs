@@ -263,7 +263,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         conf_dir: args.cni_conf_dir,
         ignored_checks: args.ignore_checks,
     };
-    info!(node, version = env!("CARGO_PKG_VERSION"), "started");
+    info!(node, version = env!("CARGO_PKG_VERSION"), commit = holdfast_server::version::COMMIT, "started");
     let options = Options {
         node,
         replicas: Replicas { endpoints, access, token_file: args.token_file },

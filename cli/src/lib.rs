@@ -23,12 +23,13 @@ mod plugin;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use holdfast_server::{config, serve};
+use holdfast_server::{config, serve, version};
 
 use failure::Failure;
 
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", version, about = help::ABOUT, long_about = help::LONG_ABOUT, max_term_width = 110)]
+#[command(name = "holdfast", version = version::LONG, max_term_width = 110)]
+#[command(about = help::ABOUT, long_about = help::LONG_ABOUT)]
 struct Holdfast {
     #[command(subcommand)]
     verb: Option<Verb>,
@@ -67,9 +68,9 @@ enum Verb {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
-    /// Print the version of this binary
+    /// Print the version and the commit of this binary
     ///
-    /// `holdfast status -o json` has the versions of the replicas.
+    /// `holdfast status` shows those of the replicas.
     Version,
 }
 

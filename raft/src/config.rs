@@ -6,6 +6,7 @@ use std::time::Duration;
 use holdfast_api::connection::Connect;
 
 use crate::error::Error;
+use crate::storage::data_dir::EphemeralStorage;
 use crate::storage::disk::FreeSpace;
 
 /// The configuration of a replica.
@@ -31,6 +32,10 @@ pub struct NodeConfig {
     /// Free space in bytes. While fewer than a quorum of the voters have that much, the leader takes only commands that
     /// free something or describe a Node. Below a quarter of it the leader takes none.
     pub disk_watermark: u64,
+    /// The policy for a `data_dir` on overlayfs or tmpfs.
+    pub ephemeral_storage: EphemeralStorage,
+    /// How long the leader waits, once all members support a newer cluster version, before it raises the version.
+    pub rollback_window: Duration,
     /// How free space is measured.
     pub free_space: FreeSpace,
     /// How the other replicas are reached.
@@ -158,6 +163,8 @@ impl NodeConfig {
             snapshots: SnapshotPolicy::default(),
             timings: Timings::default(),
             disk_watermark: 256 << 20,
+            ephemeral_storage: EphemeralStorage::default(),
+            rollback_window: Duration::ZERO,
             free_space: FreeSpace::default(),
             connect: Connect::default(),
             log_writes: LogWrites::default(),

@@ -40,6 +40,18 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
+    /// New data would be created on a file system that does not last.
+    #[error(
+        "data-dir: {} is on {file_system}, which a reboot or a restart can erase: use a persistent volume, or set \
+         HOLDFAST_REQUIRE_PERSISTENT_STORAGE=false if this file system does persist",
+        path.display()
+    )]
+    EphemeralStorage {
+        /// The data directory.
+        path: PathBuf,
+        /// The type of its file system.
+        file_system: &'static str,
+    },
     /// A file does not hold what it should.
     #[error("{} is damaged at byte {offset}: {why}", path.display())]
     Damaged {

@@ -60,6 +60,7 @@ pub use request::Proposed;
 pub use snapshot::Contents;
 pub use status::{Build, HeldBack, MemberId, MemberStatus, Phase, Role, RulesStatus, Status};
 pub use storage::applied::applied_index;
+pub use storage::data_dir::EphemeralStorage;
 pub use storage::disk::FreeSpace;
 pub use telemetry::{Metrics, Traces};
 pub use types::{ClusterId, NodeId};

@@ -49,6 +49,8 @@ pub struct Status {
     pub free_bytes: u64,
     /// Whether it is the leader, and refuses commands because too few voters have disk space.
     pub disks_full: bool,
+    /// The type of the file system that has its data, if a reboot or a restart can erase it.
+    pub ephemeral_storage: Option<&'static str>,
     /// Whether its ledger failed its latest regular check.
     pub ledger_broken: bool,
     /// Whether it leads, and has found rows that differ while no majority agrees.
@@ -164,5 +166,10 @@ pub enum HeldBack {
     Operator {
         /// The newest cluster version that the setting allows.
         hold: Rules,
+    },
+    /// All members support it, but the upgrade may still be rolled back.
+    RollbackWindow {
+        /// The time until the version is raised.
+        remaining: Duration,
     },
 }

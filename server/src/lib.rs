@@ -14,6 +14,7 @@
 //! | [`kubeconfig`], [`bridge`] | the Kubernetes client, and the Kubernetes bridge of a replica |
 //! | `security`, [`config`] | certificates and roles from files; flags, variables and the configuration file |
 //! | [`path`], `log_level` | checks of paths and log levels |
+//! | [`version`] | the release and the commit of this build |
 //! | [`serve`] | runs all of it |
 
 pub mod archive;
@@ -31,6 +32,7 @@ mod security;
 pub mod serve;
 mod threads;
 pub mod traces;
+pub mod version;
 pub mod wire;
 
 pub use error::Error;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_bridge::session::Unfit;
+use holdfast_listener::bind_tcp;
 use holdfast_raft::{Node, ReadError};
 use holdfast_statemachine::command::PutSettings;
 use holdfast_statemachine::row::Settings;
@@ -21,6 +22,7 @@ use crate::logging;
 use crate::metrics::Observed;
 use crate::security::to_replicas;
 use crate::traces::Exporter;
+use crate::version::COMMIT;
 
 /// How long handing over and finishing what is in flight may take.
 const SHUTDOWN: Duration = Duration::from_secs(12);
@@ -40,12 +42,12 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
     let _traces = traces.transpose().map_err(|error| Error::Config(format!("otlp-endpoint: {error}")))?;
     grpc::raise_open_files();
     let mut signals = Signals::listen()?;
-    let listener = TcpListener::bind(config.listen.as_str())
+    let listener = bind_tcp(config.listen.as_str())
         .await
         .map_err(|error| Error::Replica(format!("listen: {}: {error}", config.listen)))?;
     let metrics = match &config.metrics_listen {
         Some(at) => {
-            let bound = TcpListener::bind(at).await;
+            let bound = bind_tcp(at).await;
             Some(bound.map_err(|error| Error::Replica(format!("metrics-listen: {at}: {error}")))?)
         }
         None => None,
@@ -66,7 +68,7 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
         warn!(listen = %config.listen, "TLS is off: anyone who can reach this port has full access");
     }
     let node = Node::start(node_config).await.map_err(|error| Error::Replica(error.to_string()))?;
-    info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), "started");
+    info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), commit = COMMIT, "started");
     let (stop, mut stopping) = watch::channel(false);
     // An error means that the sender is gone, which also stops the server.
     let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });

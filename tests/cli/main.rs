@@ -23,6 +23,7 @@ mod preflight;
 mod reference;
 mod roles;
 mod serve;
+mod storage;
 mod values;
 mod verbs;
 mod watch;

@@ -155,3 +155,19 @@ fn a_restore_on_kubernetes_checks_its_arguments_before_it_needs_a_cluster() {
         assert!(ran.code != 0 && ran.err.contains(why), "{words}: {ran:#?}");
     }
 }
+
+#[test]
+fn a_new_cluster_has_no_rollback_window_and_shows_its_commit() {
+    let group = LocalCluster::start(3, &["--rollback-window=24h"]);
+    let deadline = Instant::now() + PATIENCE;
+    let status = loop {
+        let status = group.holdfast(&["status", "-o", "json"]).expect(0).json()["items"][0].take();
+        if status["rules"]["inForce"] == holdfast_statemachine::rules::NEWEST {
+            break status;
+        }
+        assert!(Instant::now() < deadline, "{status}");
+    };
+    let build = format!("{} (commit {})", env!("CARGO_PKG_VERSION"), status["commit"].as_str().expect("text"));
+    assert_eq!(run(command().arg("--version")).expect(0).out.trim(), format!("holdfast {build}"));
+    group.holdfast(&["status"]).expect(0).line(&format!("version {build}: a, b, c"));
+}

@@ -138,6 +138,9 @@ pub async fn status(arguments: &ClientArguments, args: StatusArgs) -> Result<(),
     if clusters.len() > 1 {
         return Err(ClientError::SeveralClusters { clusters: clusters.into_iter().collect() }.into());
     }
+    if arguments.for_people() {
+        print_versions(answers.answered.iter().map(|(_, it)| it))?;
+    }
     let expiry = answers.answered.iter().filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
     if let Some((at, name)) = expiry.min().filter(|_| arguments.for_people()) {
         output::say_line(format_args!("earliest certificate expiry: {at} (replica {name})"))?;
@@ -162,6 +165,16 @@ pub async fn status(arguments: &ClientArguments, args: StatusArgs) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Prints a line for each build, with the replicas that run it.
+fn print_versions<'a>(replicas: impl Iterator<Item = &'a v1::StatusResponse>) -> Result<(), Failure> {
+    let mut builds: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for it in replicas {
+        let commit = if it.commit.is_empty() { "unknown" } else { &it.commit };
+        builds.entry(format!("{} (commit {commit})", it.version)).or_default().push(&it.name);
+    }
+    builds.iter().try_for_each(|(build, names)| output::say_line(format_args!("version {build}: {}", names.join(", "))))
 }
 
 /// Runs `member`.

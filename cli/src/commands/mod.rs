@@ -4,6 +4,7 @@ mod apply;
 mod arguments;
 mod backup_file;
 mod cluster;
+mod crds;
 mod diagrams;
 mod egress;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod gateway;
 mod grant;
 mod history;
 mod import;
+mod init_volume;
 mod input;
 mod kubernetes;
 mod list_view;
@@ -256,8 +258,8 @@ Examples:
     /// sizes, and whether a provisioner is running are not checked.
     ///
     /// The kernel, runtime and CNI checks only warn unless --egress-gateway or --ipam needs them, and the storage and
-    /// Node checks only warn with --cluster. These five also warn if you lack the RBAC permissions to run them. In
-    /// JSON, a warning has `fit: true` and its remedy in `warning`.
+    /// Node checks only warn with --cluster. These five also warn if you lack the RBAC permissions to run them, except
+    /// that --egress-gateway must read the Nodes. In JSON, a warning has `fit: true` and its remedy in `warning`.
     #[command(after_help = "\
 A check fails if:
   Kubernetes    it is older than 1.31
@@ -266,7 +268,7 @@ A check fails if:
   Lease         another Holdfast controller serves the cluster
   storage       there is no StorageClass with a provisioner, nor a PersistentVolume per replica
   Nodes         fewer Nodes are schedulable than there are replicas
-  kernels       a Node runs Linux before 5.18 (RHEL 9 has backports and gets a warning)
+  kernels       a Node runs Linux before 5.18, other than the kernel of RHEL 9.4 or later
   runtimes      a Node runs containerd before 1.6 (before 2.0, a warning about cniVersion 1.1.0)
   CNI           Cilium or Calico is configured to bypass netfilter
 
@@ -292,11 +294,11 @@ Examples:
     Import(import::ImportArgs),
     /// Print the CRDs of pools, Egress, BGPPolicy and Reservation
     #[command(after_help = "Example:\n  holdfast crds | kubectl apply --server-side --field-manager=holdfast -f -")]
-    Crds {
-        /// Print only the CRDs of this API group
-        #[arg(value_parser = holdfast_bridge::crds::GROUPS)]
-        group: Option<String>,
-    },
+    Crds(crds::CrdsArgs),
+    /// Make a hostPath volume writable for a replica
+    ///
+    /// The chart runs this as root in an init container, because the kubelet does not apply fsGroup to such a volume.
+    InitVolume(init_volume::InitVolumeArgs),
 }
 
 impl Verb {
@@ -329,7 +331,8 @@ impl Verb {
             Verb::Check(it) => cluster::check(&it.arguments).await,
             Verb::Preflight(args) => preflight::run(args).await,
             Verb::Import(args) => import::run(args).await,
-            Verb::Crds { group } => say(holdfast_bridge::crds::yaml(group.as_deref())?.trim_end()),
+            Verb::Crds(args) => Box::pin(crds::run(args)).await,
+            Verb::InitVolume(args) => init_volume::run(&args),
         }
     }
 }

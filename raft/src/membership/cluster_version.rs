@@ -1,4 +1,4 @@
-//! The leader raises the cluster version once every member's build supports it.
+//! The leader raises the cluster version once every member's build supports it, and the rollback window is over.
 //!
 //! It polls all members, voters and learners, and decides from a single round of responses. A response from an earlier
 //! term, or from before a restart, may be stale.
@@ -11,6 +11,7 @@ use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::rules::{NEWEST, Rules};
 use holdfast_statemachine::{Action, Command, Source, Store};
 
+use super::rollback_window::RollbackWindow;
 use super::survey::MemberReport;
 use crate::network::members::Members;
 use crate::request::Proposer;
@@ -34,10 +35,15 @@ impl MemberBuilds {
     }
 
     /// The status of the cluster version. `hold` is the operator's setting; 0 means that there is none.
-    pub(crate) fn rules_status(&self, in_force: Rules, hold: Rules) -> RulesStatus {
+    pub(crate) fn rules_status(&self, in_force: Rules, hold: Rules, window: &RollbackWindow) -> RulesStatus {
         let builds = self.lock();
         let known = builds.values().map(|(name, build)| (name, build.as_ref().map(|build| build.rules)));
-        RulesStatus { in_force, known: NEWEST, held_back: held_back(in_force, hold, known) }
+        let mut held_back = held_back(in_force, hold, known);
+        if hold == 0 && !builds.is_empty() {
+            let remaining = window.remaining(in_force, Instant::now());
+            held_back.extend(remaining.map(|remaining| HeldBack::RollbackWindow { remaining }));
+        }
+        RulesStatus { in_force, known: NEWEST, held_back }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Option<Build>)>> {
@@ -53,6 +59,9 @@ pub(crate) struct VersionUpgrader {
     /// Held while the members are changed.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) timeout: Duration,
+    pub(crate) window: Arc<RollbackWindow>,
+    /// A new cluster rises to this version without a rollback window.
+    pub(crate) bootstrap_version: Rules,
 }
 
 impl VersionUpgrader {
@@ -64,7 +73,15 @@ impl VersionUpgrader {
             (tables.clock().rules, tables.settings().rules_hold)
         });
         let known = reports.values().map(|report| report.build.as_ref().map(|build| build.rules));
+        // `None` is the least, so a round in which a member did not answer records nothing.
+        if let Some(supported) = known.clone().min().flatten() {
+            self.window.record_support(supported, Instant::now());
+        }
         let Some(to) = to_raise(in_force, hold, known) else { return };
+        // An operator who sets a hold chooses the moment too.
+        if hold == 0 && to > self.bootstrap_version && self.window.remaining(in_force, Instant::now()).is_some() {
+            return;
+        }
         // No replica may join between the answers and the entry, because its build may not support the new cluster
         // version. One that joins later is checked against the version in effect.
         let Ok(_changing) = self.changing.try_lock() else { return };

@@ -3,6 +3,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `survey` | polls the members for their free space, build and digest |
+//! | `rollback_window` | delays a new cluster version after an upgrade |
 //! | `cluster_version` | raises the cluster version once every member supports it |
 //! | `change` | the membership changes that an operator can request |
 //! | `transfer` | transfers leadership to another voter |
@@ -17,6 +18,7 @@ mod changer;
 pub(crate) mod cluster_version;
 mod outside;
 mod removal;
+pub(crate) mod rollback_window;
 mod router;
 mod succession;
 pub(crate) mod survey;

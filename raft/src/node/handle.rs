@@ -226,7 +226,7 @@ impl Node {
             snapshot: replica.snapshots.newest().and_then(|(meta, _)| meta.last_log_id).map(|id| id.index),
             purged: replica.log.purged().map(|id| id.index),
             revision: applied.revision,
-            rules: replica.builds.rules_status(applied.rules, rules_hold),
+            rules: replica.builds.rules_status(applied.rules, rules_hold, &replica.rollback_window),
             log_bytes: replica.log.disk_bytes(),
             clock_skew_ms: applied.stamped.map(|(ledger, since)| {
                 let ledger = i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
@@ -234,6 +234,7 @@ impl Node {
             }),
             free_bytes: replica.disk.free().unwrap_or(0),
             disks_full: self.leads_now().is_some() && replica.watermark.refuses(),
+            ephemeral_storage: replica.ephemeral_storage,
             ledger_broken: self.metrics().ledger_broken.get() > 0,
             rows_disputed: self.metrics().rows_disputed.get() > 0,
             staleness: self.staleness(),

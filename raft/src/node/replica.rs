@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::log::LogStore;
 use crate::membership::cluster_version::MemberBuilds;
+use crate::membership::rollback_window::RollbackWindow;
 use crate::membership::{refuse_removed, refuse_superseded};
 use crate::network::{Inviter, Peers};
 use crate::snapshot::{SnapshotBuilder, SnapshotDir, Transfers};
@@ -45,9 +46,12 @@ pub(crate) struct Replica {
     pub(crate) telemetry: Arc<Telemetry>,
     pub(crate) contact: Arc<LeaderContact>,
     pub(crate) disk: DataDisk,
+    /// The file system of the data directory, if the status warns of it.
+    pub(crate) ephemeral_storage: Option<&'static str>,
     pub(crate) reserve: Arc<DiskReserve>,
     pub(crate) watermark: Arc<Watermark>,
     pub(crate) builds: Arc<MemberBuilds>,
+    pub(crate) rollback_window: Arc<RollbackWindow>,
     pub(crate) started: Instant,
     pub(crate) clock: WallClock,
     /// Whether this replica had voted or stored an entry before it started.
@@ -76,6 +80,10 @@ impl Replica {
         config.validate()?;
         let dir = config.data_dir.clone();
         refuse_first_format(&dir)?;
+        let ephemeral_storage = config.ephemeral_storage.check(&dir)?;
+        if let Some(file_system) = ephemeral_storage {
+            tracing::warn!(path = %dir.display(), file_system, "a reboot or a restart can erase the data directory");
+        }
         // The lock comes first. A log that another process is writing looks like one that a crash cut short.
         let lock = DirLock::take(&dir)?;
         refuse_diverged(&dir, &config.name)?;
@@ -115,9 +123,11 @@ impl Replica {
             telemetry: machine.telemetry(),
             contact: Arc::default(),
             disk,
+            ephemeral_storage,
             reserve,
             watermark: Arc::new(Watermark::new(&config.name, config.disk_watermark)),
             builds: Arc::default(),
+            rollback_window: Arc::new(RollbackWindow::new(config.rollback_window)),
             started: Instant::now(),
             clock: WallClock::start(),
             was_in_group: !log.is_unused(),

@@ -19,7 +19,7 @@ use crate::request::{ConfirmClock, GroupCommit, Proposer, Timers};
 use crate::snapshot::{ScheduleInputs, SnapshotSchedule};
 use crate::state_machine::StateMachine;
 use crate::status::Phase;
-use crate::storage::data_dir::ClusterRecord;
+use crate::storage::data_dir::{ClusterRecord, read_bootstrap_version};
 use crate::time::deadline::millis;
 use crate::time::leader_lease::LeaderLease;
 use crate::types::Raft;
@@ -317,6 +317,8 @@ impl Startup<'_> {
             proposer: proposer.clone(),
             changing: changer.changing.clone(),
             timeout: replica.config.timings.election_max,
+            window: replica.rollback_window.clone(),
+            bootstrap_version: read_bootstrap_version(&replica.config.data_dir),
         };
         Housekeeping {
             snapshots: self.snapshot_schedule(),

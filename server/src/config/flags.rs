@@ -29,7 +29,15 @@ pub struct Flags {
     /// Data directory of this replica. Required
     #[arg(long, env = "HOLDFAST_DATA_DIR", value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
-    /// Address to listen on, for clients and other replicas [default: 127.0.0.1:7601]
+    /// Refuse to create data on overlayfs or tmpfs. Existing data there only causes a warning
+    #[arg(long, env = "HOLDFAST_REQUIRE_PERSISTENT_STORAGE", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_name = "true|false")]
+    pub(super) require_persistent_storage: Option<bool>,
+    /// How long the cluster version stays after all replicas are upgraded, so that they can be rolled back. It does not
+    /// apply to a new cluster, or while `rules-hold` is set. The chart and the manifests set 24h [default: 0s]
+    #[arg(long, env = "HOLDFAST_ROLLBACK_WINDOW", value_name = "DURATION")]
+    pub(super) rollback_window: Option<String>,
+    /// Address to listen on, for clients and other replicas. `[::]` includes IPv4 [default: 127.0.0.1:7601]
     #[arg(long, env = "HOLDFAST_LISTEN", value_name = "HOST:PORT")]
     pub(super) listen: Option<String>,
     /// Address at which other replicas reach this one. Required if --listen is a wildcard address
@@ -208,7 +216,7 @@ impl Flags {
             entry_commands entry_bytes waiting_commands waiting_bytes
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             row_check archive archive_log archive_period archive_keep
-            heartbeat election_min election_max file_check otlp_endpoint
+            heartbeat election_min election_max file_check otlp_endpoint require_persistent_storage rollback_window
         }
     }
 }

@@ -12,7 +12,7 @@ use holdfast_api::host::{EndpointUrl, HostPort};
 use holdfast_api::tls::KeyPairFiles;
 use holdfast_bridge::session::Options;
 use holdfast_bridge::translate::duration;
-use holdfast_raft::NodeConfig;
+use holdfast_raft::{EphemeralStorage, NodeConfig};
 use holdfast_statemachine::row::Policy;
 use holdfast_statemachine::session::Liveness;
 
@@ -150,6 +150,9 @@ impl Flags {
         let mut node = NodeConfig::new(name, data_dir, advertise.as_str());
         node.initial_members = self.members()?;
         node.connect = Connect::resolving(self.hosts()?);
+        let must_persist = self.require_persistent_storage.unwrap_or(false);
+        node.ephemeral_storage = if must_persist { EphemeralStorage::Refuse } else { EphemeralStorage::Warn };
+        node.rollback_window = span("rollback-window", self.rollback_window.as_deref(), node.rollback_window)?;
         let policy = self.policy.clone().map(Policy::from_message).transpose();
         let policy = policy.map_err(|invalid| refuse("policy", format!("{:?}", invalid.value), &invalid.allowed))?;
         let seed = Seed { policy, default_capacity: self.default_capacity };

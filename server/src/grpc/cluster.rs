@@ -168,6 +168,14 @@ fn held_back(by: &HeldBack) -> String {
         HeldBack::Member { name, known: Some(known) } => format!("{name} supports cluster version {known}"),
         HeldBack::Member { name, known: None } => format!("{name} does not report its supported cluster version"),
         HeldBack::Operator { hold } => format!("an operator holds the cluster version at {hold}"),
+        HeldBack::RollbackWindow { remaining } => {
+            let minutes = remaining.as_secs() / 60;
+            format!(
+                "the previous release can be restored for {}h{}m more (--rollback-window)",
+                minutes / 60,
+                minutes % 60
+            )
+        }
     }
 }
 
@@ -210,6 +218,11 @@ fn warnings(status: &ReplicaStatus) -> Vec<String> {
         warnings.push(
             "fewer than a quorum of voters have enough disk space, so no IPs are allocated: free up space".to_owned(),
         );
+    }
+    if let Some(file_system) = status.ephemeral_storage {
+        warnings.push(format!(
+            "this replica's data is on {file_system}, which a reboot or a restart can erase: move it to a persistent volume"
+        ));
     }
     if status.ledger_broken {
         warnings.push("this replica's ledger failed its consistency check: run `holdfast check`".to_owned());
@@ -296,6 +309,7 @@ impl<R: Replica> Service for ClusterService<R> {
             name: status.name,
             id: id(status.node),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: crate::version::COMMIT.to_owned(),
             role: role(status.role).to_owned(),
             term: status.term,
             leader: status.leader.map(|leader| leader.name),

@@ -34,13 +34,19 @@ impl DataDir {
 
     /// Locks a directory that is empty or a replica's, so that a mistyped path moves nothing.
     pub fn of_replica(path: &Path) -> Result<DataDir, Failure> {
+        DataDir::require_empty_or_replica(path)?;
+        DataDir::lock(path)
+    }
+
+    /// Refuses a directory that has another program's files.
+    pub fn require_empty_or_replica(path: &Path) -> Result<(), Failure> {
         let refused = |why: &str| Failure::Usage(format!("--data-dir {}: {why}", path.display()));
         let mut files = path.read_dir().map_err(|error| refused(&error.to_string()))?.flatten();
         let is_a_replicas = [LOCK, "identity"].iter().any(|name| path.join(name).is_file());
         if !is_a_replicas && files.any(|file| file.file_name() != "lost+found") {
             return Err(refused("this is not the data directory of a replica"));
         }
-        DataDir::lock(path)
+        Ok(())
     }
 
     /// The directory to restore into. What an interrupted restore has left there is removed.

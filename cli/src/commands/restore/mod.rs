@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures::{StreamExt, stream};
-use holdfast_raft::{Contents, Error, Remains, Summary};
+use holdfast_raft::{Contents, EphemeralStorage, Error, Remains, Summary};
 use holdfast_server::archive::{Folder, Location};
 use holdfast_server::config::member_name;
 use holdfast_server::wire::{self, words};
@@ -49,6 +49,10 @@ struct Founder {
     #[arg(long, value_name = "COUNT", default_value_t = RAISE)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=RAISE_MAX))]
     raise: u64,
+    /// Refuse to create a data directory on overlayfs or tmpfs
+    #[arg(long, env = "HOLDFAST_REQUIRE_PERSISTENT_STORAGE", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_name = "true|false")]
+    require_persistent_storage: Option<bool>,
 }
 
 /// See `holdfast recover --help`.
@@ -113,6 +117,7 @@ fn address(text: &str) -> Result<String, String> {
 pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
     let RecoverArgs { founder, force_new_group, from, name, survivor, target } = args;
     target.check()?;
+    founder.check_storage()?;
     let unchanged = || {
         let how = "--force-new-group makes this replica the only member of a new Raft cluster";
         Err(Failure::Usage(format!("nothing was changed: {how}")))
@@ -138,6 +143,7 @@ pub async fn recover(args: RecoverArgs) -> Result<(), Failure> {
 /// Runs `snapshot restore`.
 pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
     args.target.check()?;
+    args.founder.check_storage()?;
     match &args.founder.data_dir {
         None => args.target.restore(plan(&args)?).await,
         Some(data_dir) if args.replace => {
@@ -241,6 +247,13 @@ async fn fetch_snapshot(folder: &Folder, to: &Path) -> Result<u64, Failure> {
 }
 
 impl Founder {
+    fn check_storage(&self) -> Result<(), Failure> {
+        if let (Some(data_dir), Some(true)) = (&self.data_dir, self.require_persistent_storage) {
+            EphemeralStorage::Refuse.check(data_dir)?;
+        }
+        Ok(())
+    }
+
     async fn found_group(&self, remains: Remains) -> Result<(), Failure> {
         remarks(describe(&remains.summary()?));
         let Summary { name, cluster, last_log, revision, .. } = remains.found_group(self.raise).await?;

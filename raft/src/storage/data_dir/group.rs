@@ -6,6 +6,7 @@ use std::path::Path;
 use holdfast_statemachine::codec::Kind;
 use serde::{Deserialize, Serialize};
 
+use super::bootstrap_version::write_bootstrap_version;
 use super::durable::{read_value, write_value};
 use crate::error::Error;
 use crate::time::leader_clock::wall_clock;
@@ -38,6 +39,9 @@ impl ClusterRecord {
 
     /// Writes the cluster to a data directory. It is on disk when this returns.
     pub(crate) fn store(&self, dir: &Path) -> Result<(), Error> {
+        if !self.founders.is_empty() {
+            write_bootstrap_version(dir)?;
+        }
         write_value(&dir.join(FILE), Kind::LogState, self)
     }
 }

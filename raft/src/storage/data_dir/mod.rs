@@ -5,12 +5,16 @@
 //! | `durable` | replaces a file so that a crash leaves the old one or the new one |
 //! | `identity` | the file `identity`: this replica's name and ID |
 //! | `group` | the file `group`: the Raft cluster that it belongs to |
+//! | `bootstrap_version` | the file `bootstrap-version`: tells a new cluster from an upgraded one |
 //! | `former` | the file `former`: the members of the clusters from which it was restored |
 //! | `format` | recognises a directory of format 0 |
+//! | `ephemeral` | recognises a directory on overlayfs or tmpfs |
 //! | `lock` | the file `lock`: keeps other processes out |
 //! | `marker` | the files `diverged`, `removed`, `superseded` and `restoring`: why this replica must not start |
 
+mod bootstrap_version;
 mod durable;
+mod ephemeral;
 mod format;
 mod former;
 mod group;
@@ -18,7 +22,9 @@ mod identity;
 mod lock;
 mod marker;
 
+pub(crate) use bootstrap_version::read_bootstrap_version;
 pub(crate) use durable::{replace_file, sync_parent};
+pub use ephemeral::EphemeralStorage;
 pub(crate) use format::{list, refuse_first_format};
 pub(crate) use former::Former;
 pub(crate) use group::ClusterRecord;

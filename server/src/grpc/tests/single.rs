@@ -151,6 +151,7 @@ impl Replica for Single {
             clock_skew_ms: Some(-61_000),
             free_bytes: 1,
             disks_full: false,
+            ephemeral_storage: None,
             ledger_broken: false,
             rows_disputed: false,
             staleness: None,
