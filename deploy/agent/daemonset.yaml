@@ -56,7 +56,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: holdfast:0.1.0
+          image: holdfast:0.3.0
           args: [agent, --install]
           env:
             - name: POD_NAMESPACE
@@ -83,9 +83,9 @@ spec:
               value: /etc/holdfast/access/token
             - name: HOLDFAST_NETWORKS
               value: /etc/holdfast/networks
-            # In an IPv6-only cluster, use "[::]:7681".
+            # This listens on IPv4 too, also on a kernel without IPv6.
             - name: HOLDFAST_METRICS_LISTEN
-              value: 0.0.0.0:7681
+              value: "[::]:7681"
             - name: HOLDFAST_LOG_FORMAT
               value: json
           ports:

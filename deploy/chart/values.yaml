@@ -2,21 +2,24 @@
 mode: standalone
 # Controller replicas: 1, 3 or 5. Changing this later does not change Raft membership: see docs/operations/members.md.
 replicas: 3
-image: holdfast:0.1.0
+image: holdfast:0.3.0
 crds:
-  # Install missing CRDs. The chart never changes a CRD that this release did not create, and never deletes one.
+  # Install and upgrade Holdfast's CRDs. The chart never changes Antrea's, and never deletes a CRD.
   install: true
 # `storage: 4Gi` is short for `storage: {size: 4Gi}`.
 storage:
   # Size of each replica's volume
   size: 4Gi
-  # Use a local PersistentVolume on each replica's Node, with no StorageClass. See docs/install.md#storage.
+  # Use a PersistentVolume on each replica's Node, with no StorageClass. See docs/install.md#storage.
   local:
     enabled: false
     # The kubernetes.io/hostname label of each replica's Node. If empty, the chart picks schedulable Nodes at install.
     nodes: []
-    # Must be a dedicated directory: the kubelet applies the Pod's fsGroup to every file in it.
+    # Must be a dedicated directory: it is given to the Pod's fsGroup.
     path: /var/lib/holdfast
+    # The type of new PersistentVolumes: `hostPath` or `local`. Argo CD and `helm template` cannot see existing ones,
+    # so they need `local` for those of 0.2.0.
+    volumeType: hostPath
 # If empty and storage.local is disabled, the cluster's default StorageClass is used.
 storageClass: ""
 # Users and groups of each Holdfast role. Replaces deploy/group/roles.yaml, but the agents keep the `node` role.

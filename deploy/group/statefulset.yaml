@@ -47,7 +47,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: holdfast
-          image: holdfast:0.1.0
+          image: holdfast:0.3.0
           # All other options are environment variables, so that a patch can set a single one.
           args:
             - serve
@@ -67,11 +67,11 @@ spec:
                   fieldPath: metadata.namespace
             - name: HOLDFAST_DATA_DIR
               value: /var/lib/holdfast
-            # In an IPv6-only cluster, use "[::]:7601" and "[::]:7680".
+            # These listen on IPv4 too, also on a kernel without IPv6.
             - name: HOLDFAST_LISTEN
-              value: 0.0.0.0:7601
+              value: "[::]:7601"
             - name: HOLDFAST_METRICS_LISTEN
-              value: 0.0.0.0:7680
+              value: "[::]:7680"
             - name: HOLDFAST_ADVERTISE
               value: $(HOLDFAST_NAME).holdfast-peers.$(POD_NAMESPACE).svc:7601
             - name: HOLDFAST_CLUSTER_TOKEN
@@ -96,6 +96,11 @@ spec:
               value: $(HOLDFAST_CERT_FILE)
             - name: HOLDFAST_CLIENT_KEY
               value: $(HOLDFAST_KEY_FILE)
+            - name: HOLDFAST_REQUIRE_PERSISTENT_STORAGE
+              value: "true"
+            # An upgrade can be rolled back for this long: see docs/operations/upgrade.md.
+            - name: HOLDFAST_ROLLBACK_WINDOW
+              value: 24h
           ports:
             - name: grpc
               containerPort: 7601

@@ -7,10 +7,10 @@ use clap::Args;
 use xshell::{Shell, cmd};
 
 use crate::build;
-use crate::prerequisites::{self, BUILDAH, READELF};
+use crate::prerequisites::{self, READELF};
 use crate::tools::{self, Tool};
+use crate::version::VERSION;
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 const BINARIES: [&str; 3] = ["holdfast", "holdfast-ipam", "holdfast-announce"];
 
 #[derive(Args)]
@@ -37,7 +37,7 @@ impl Dist {
             "--repository: {repository:?} is invalid: expected an image name without a tag or a digest"
         );
         let platform = format!("holdfast-{VERSION}-linux-{}", architecture()?);
-        prerequisites::check(&[BUILDAH, READELF])?;
+        prerequisites::check(&[READELF])?;
         tools::install(sh, &[Tool::Packaging])?;
         let (tools, work) = (tools::directory()?.join("packaging"), build::target().join("artifacts.new"));
         sh.remove_path(directory())?;
@@ -102,7 +102,7 @@ fn require_static(sh: &Shell, binary: &Path) -> Result<()> {
 /// Packages a copy of the chart whose default image is that of the release.
 fn package_chart(sh: &Shell, helm: &Path, repository: &str, work: &Path, out: &Path) -> Result<()> {
     let chart = work.join("chart");
-    cmd!(sh, "cp --recursive --dereference deploy/chart {chart}").run()?;
+    cmd!(sh, "cp --recursive deploy/chart {chart}").run()?;
     let (values, line) = (sh.read_file(chart.join("values.yaml"))?, format!("\nimage: holdfast:{VERSION}\n"));
     ensure!(
         values.contains(&line),

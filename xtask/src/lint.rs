@@ -3,10 +3,12 @@
 use anyhow::Result;
 use xshell::{Shell, cmd};
 
-use crate::links;
 use crate::tools::{self, Tool};
+use crate::{chart, links, version};
 
 pub fn run(sh: &Shell) -> Result<()> {
+    version::check(sh)?;
+    chart::check_copies(sh)?;
     tools::install(sh, &[Tool::Linters])?;
     let tools = tools::directory()?;
     let [deny, shellcheck, actionlint] = ["cargo-deny", "shellcheck", "actionlint"].map(|name| tools.join(name));

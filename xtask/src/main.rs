@@ -2,6 +2,7 @@
 
 mod bench;
 mod build;
+mod chart;
 mod ci;
 mod dist;
 mod fuzz;
@@ -11,6 +12,7 @@ mod prerequisites;
 mod screenshot;
 mod tiers;
 mod tools;
+mod version;
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -46,7 +48,7 @@ enum Task {
     Egress(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
     Kubelet(TestArgs),
-    /// Test tier: mixed-version clusters with the releases, and with a simulated next one
+    /// Test tier: upgrades from the releases, also by Helm on real kubelets, and to a simulated next one
     Upgrade(TestArgs),
     /// Test tier: push the artifacts of `dist` to a registry on loopback, and install from there
     Registry(TestArgs),
@@ -70,7 +72,7 @@ enum Task {
     Fuzz(fuzz::Fuzz),
     /// Run the lints and all test tiers, without the upgrade tests that build the releases
     Ci,
-    /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint and the link check
+    /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions and the chart's files
     Lint,
     /// Install the pinned tools into the cache. Other tasks install what they need on demand
     Tools {
@@ -79,7 +81,7 @@ enum Task {
     },
     /// Install the system packages that the tiers need, with apt-get
     Packages,
-    /// Regenerate the CRDs, the reference pages, alerts, dashboards, golden nftables rulesets and new golden bytes
+    /// Regenerate the CRDs, reference pages, alerts, dashboards, the chart's files, golden rulesets and new golden bytes
     Generate,
     /// Redraw docs/images/terminal.svg from a real run of `holdfast`
     Screenshot,
@@ -160,7 +162,7 @@ fn run() -> Result<()> {
         Task::Record { directory } => record(sh, &directory),
         Task::Dist(it) => it.run(sh),
         Task::Image { archive, name } => {
-            prerequisites::check(&[prerequisites::BUILDAH, prerequisites::READELF])?;
+            prerequisites::check(&[prerequisites::READELF])?;
             let archive = std::path::absolute(archive.unwrap_or_else(|| build::target().join("holdfast.tar")))?;
             Ok(cmd!(sh, "deploy/image").arg(dist::build_static(sh)?.join("holdfast")).arg(archive).args(name).run()?)
         }
@@ -208,6 +210,7 @@ fn generate(sh: &Shell) -> Result<()> {
     cmd!(sh, "cargo test --workspace --locked --no-fail-fast --test golden").run()?;
     cmd!(sh, "cargo test --workspace --locked --no-fail-fast --lib -- generated golden").run()?;
     cmd!(sh, "cargo test --workspace --locked --no-fail-fast --test cli -- reference::").run()?;
+    chart::copy_manifests(sh)?;
     // Each version of Graphviz draws differently, so redraw the diagram only if its source has changed.
     if !cmd!(sh, "git status --porcelain docs/images/architecture.dot").read()?.is_empty() {
         ensure!(prerequisites::which("dot").is_some(), "dot is missing: install Graphviz to draw the architecture");

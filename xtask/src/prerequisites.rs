@@ -17,9 +17,11 @@ pub enum Prerequisite {
     Program(&'static str, &'static str),
     /// libfaketime, which shifts a process's wall clock.
     Faketime,
+    /// The kernel module `br_netfilter`, which a network namespace does not load by itself.
+    BridgeNetfilter,
 }
 
-use Prerequisite::{Faketime, Program, Root};
+use Prerequisite::{BridgeNetfilter, Faketime, Program, Root};
 
 pub const BIRD: Prerequisite = Program("/usr/sbin/bird", "bird2");
 pub const BUILDAH: Prerequisite = Program("buildah", "buildah");
@@ -44,12 +46,13 @@ impl Prerequisite {
             }
             Program(name, _) => which(name).is_some(),
             Faketime => faketime().is_some(),
+            BridgeNetfilter => Path::new("/proc/sys/net/bridge").exists(),
         }
     }
 
     fn package(self) -> Option<&'static str> {
         match self {
-            Root => None,
+            Root | BridgeNetfilter => None,
             Program(_, package) => Some(package),
             Faketime => Some("libfaketime"),
         }
@@ -72,6 +75,9 @@ pub fn faketime() -> Option<PathBuf> {
 pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
     let remedy = |missing: &Prerequisite| match missing.package() {
         Some(package) => format!("\n  {package}: install this package (`cargo xtask packages` does so with apt-get)"),
+        None if matches!(missing, BridgeNetfilter) => {
+            "\n  br_netfilter: load this kernel module (`cargo xtask packages` does so with modprobe)".to_owned()
+        }
         None => "\n  root: this task mounts file systems or creates namespaces, so run it as root".to_owned(),
     };
     let remedies: String = prerequisites.iter().filter(|it| !it.is_met()).map(remedy).collect();
@@ -81,7 +87,7 @@ pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
     Ok(())
 }
 
-/// Installs the missing packages of all tiers.
+/// Installs the missing packages of all tiers, and loads their kernel module.
 pub fn install_packages(sh: &Shell) -> Result<()> {
     let missing: Vec<&str> = PACKAGED.iter().filter(|it| !it.is_met()).filter_map(|it| it.package()).collect();
     if !missing.is_empty() {
@@ -94,6 +100,9 @@ pub fn install_packages(sh: &Shell) -> Result<()> {
                 cmd!(sh, "systemctl disable {service}").run()?;
             }
         }
+    }
+    if !BridgeNetfilter.is_met() {
+        cmd!(sh, "modprobe br_netfilter").run()?;
     }
     Ok(())
 }

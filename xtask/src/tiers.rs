@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use xshell::{Cmd, Shell, cmd};
 
 use crate::build;
-use crate::prerequisites::Prerequisite::{self, Faketime, Root};
+use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Faketime, Root};
 use crate::prerequisites::{self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, READELF, RUNC};
 use crate::tools::{self, Tool};
 
@@ -33,14 +33,14 @@ pub const APISERVER: Tier = Tier {
     name: "apiserver",
     selection: "--test apiserver",
     prerequisites: &[Faketime],
-    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Promtool],
+    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::OldestHelm, Tool::Etcd, Tool::Promtool],
     build: |_| Ok(()),
 };
 
 pub const EGRESS: Tier = Tier {
     name: "egress",
     selection: "--test egress",
-    prerequisites: &[Root, Faketime, BIRD, FRR, IP, IPTABLES, NFT],
+    prerequisites: &[Root, BridgeNetfilter, Faketime, BIRD, FRR, IP, IPTABLES, NFT],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |_| Ok(()),
 };
@@ -48,7 +48,7 @@ pub const EGRESS: Tier = Tier {
 pub const KUBELET: Tier = Tier {
     name: "kubelet",
     selection: "--test kubelet",
-    prerequisites: &[Root, BUILDAH, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
+    prerequisites: &[Root, BridgeNetfilter, IP, IPTABLES, JQ, NFT, PKILL, READELF, RUNC],
     tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Rclone],
     build: |sh| build::image(sh, Path::new(&sh.var("HOLDFAST_TEST_BINARY")?)),
 };
@@ -57,20 +57,22 @@ pub const KUBELET: Tier = Tier {
 pub const REGISTRY: Tier = Tier {
     name: "registry",
     selection: "--test registry",
+    prerequisites: &[Root, BridgeNetfilter, BUILDAH, IP, IPTABLES, NFT, READELF, RUNC],
     tools: &[Tool::Kubernetes, Tool::Etcd, Tool::Containerd, Tool::Registry],
     ..KUBELET
 };
 
 pub const UPGRADE: Tier = Tier {
     name: "upgrade",
-    selection: "--test upgrade --test upgrade_agents",
-    prerequisites: &[Root, IP, NFT],
-    tools: &[Tool::Kubernetes, Tool::Etcd, Tool::Containerd, Tool::Released],
-    build: build::next,
+    selection: "--test upgrade --test upgrade_agents --test upgrade_chart",
+    prerequisites: KUBELET.prerequisites,
+    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::Etcd, Tool::Containerd, Tool::DebianPlugins, Tool::Released],
+    build: |sh| build::next(sh).and_then(|()| (KUBELET.build)(sh)),
 };
 
 /// The upgrade tier as `ci` runs it. It leaves out the tests with the releases, whose builds take minutes.
-pub const UPGRADE_TO_NEXT: Tier = Tier { selection: "--test upgrade", prerequisites: &[], tools: &[], ..UPGRADE };
+pub const UPGRADE_TO_NEXT: Tier =
+    Tier { selection: "--test upgrade", prerequisites: &[], tools: &[], build: build::next, ..UPGRADE };
 
 pub const SIMULATION: Tier = Tier {
     name: "simulation",

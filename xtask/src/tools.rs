@@ -11,7 +11,7 @@ use xshell::{Shell, cmd};
 use crate::prerequisites::which;
 
 /// The commits of the releases, the last one first.
-const RELEASES: &str = "727ea03 9f02e8c";
+pub const RELEASES: &str = "727ea03 9f02e8c";
 const WHEREABOUTS: &str = "github.com/k8snetworkplumbingwg/whereabouts@v0.9.2";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -20,6 +20,8 @@ pub enum Tool {
     Kubernetes,
     /// Helm 4, from conda-forge
     Helm4,
+    /// The oldest Helm that the manual names, from conda-forge
+    OldestHelm,
     /// The CNI reference plugins of the distribution's package
     DebianPlugins,
     /// The etcd of xtask/go/go.mod. conda-forge's is older than Kubernetes requires
@@ -58,6 +60,7 @@ impl Tool {
             Tool::Etcd | Tool::Containerd => include_str!("../go/go.mod"),
             Tool::Rclone => "rclone=1.73",
             Tool::Helm4 => "kubernetes-helm=4.2.0",
+            Tool::OldestHelm => "kubernetes-helm=3.14.4",
             Tool::Promtool | Tool::Registry | Tool::DebianPlugins => "",
             Tool::Packaging => "kubernetes-helm=3.19.0 ca-certificates=2026.10.18",
             Tool::Linters => "cargo-deny=0.19.0 shellcheck=0.11.0 actionlint=1.7.12 lychee=0.23.0",
@@ -75,6 +78,7 @@ impl Tool {
                 conda(sh, self.pin(), &format!("{servers} kubectl helm"), work, out)
             }
             Tool::Helm4 => conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("helm4"))?),
+            Tool::OldestHelm => conda(sh, self.pin(), "helm", work, &sh.create_dir(out.join("oldest-helm"))?),
             Tool::DebianPlugins => {
                 let out = sh.create_dir(out.join("debian-plugins"))?;
                 let plugins = ["/usr/lib/cni/bridge", "/usr/lib/cni/host-local"];
@@ -126,6 +130,10 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
     for tool in tools {
         let mut hasher = DefaultHasher::new();
         tool.pin().hash(&mut hasher);
+        if let Tool::Released = tool {
+            // This script packs their images.
+            include_str!("../../deploy/image").hash(&mut hasher);
+        }
         let (stamp, version) = (stamps.join(format!("{tool:?}")), hasher.finish().to_string());
         if fs::read_to_string(&stamp).is_ok_and(|installed| installed == version) {
             continue;
@@ -200,16 +208,30 @@ fn whereabouts(sh: &Shell, out: &Path) -> Result<()> {
     go_build(sh, &module, &["./cmd"], &out.join("whereabouts"))
 }
 
-/// Makes the directory `released/COMMIT` with `holdfast` and its CNI plugin. Releases share the builds of dependencies.
+/// Makes the directory `released/COMMIT` with `holdfast`, its CNI plugin, its image and its `deploy`. Releases share the
+/// builds of dependencies.
 fn released(sh: &Shell, commit: &str, work: &Path, out: &Path) -> Result<()> {
     let (archive, target) = (work.join("source.tar"), work.join("target"));
     let exported = cmd!(sh, "git archive --output {archive} {commit}").run();
     exported.context("this needs the repository's history: `git fetch --unshallow` completes a shallow clone")?;
+    let pack_image = sh.current_dir().join("deploy/image");
     let _source = sh.push_dir(sh.create_dir(work.join(commit))?);
     // With the times of the commit, an older release would look as if it were built already.
     cmd!(sh, "tar --extract --touch --file {archive}").run()?;
-    let build = cmd!(sh, "cargo build --locked --target-dir {target} --package holdfast --package holdfast-cni");
+    let build = cmd!(sh, "cargo build --locked --target-dir {target} --package holdfast");
     build.envs([("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")]).run()?;
     let out = sh.create_dir(out.join("released").join(commit))?;
-    Ok(["holdfast", "holdfast-ipam"].iter().try_for_each(|it| sh.copy_file(target.join("debug").join(it), &out))?)
+    sh.copy_file(target.join("debug/holdfast"), &out)?;
+    // The image needs static plugins.
+    let host = cmd!(sh, "rustc --print host-tuple").read()?;
+    cmd!(sh, "cargo build --locked --target-dir {target} --target {host} -p holdfast-cni -p holdfast-announce")
+        .env("CARGO_ENCODED_RUSTFLAGS", "-Ctarget-feature=+crt-static\x1f-Cstrip=symbols")
+        .run()?;
+    for plugin in ["holdfast-ipam", "holdfast-announce"] {
+        sh.copy_file(target.join(&host).join("debug").join(plugin), &out)?;
+    }
+    let values = sh.read_file("deploy/chart/values.yaml")?;
+    let name = values.lines().find_map(|line| line.strip_prefix("image: ")).context("the chart names no image")?;
+    cmd!(sh, "{pack_image} {out}/holdfast {out}/holdfast.tar {name}").run()?;
+    Ok(cmd!(sh, "cp --recursive --dereference deploy {out}").run()?)
 }

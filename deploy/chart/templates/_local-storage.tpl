@@ -1,5 +1,40 @@
 {{- /*
-Renders a local PersistentVolume for each replica, pre-bound to its PVC.
+Renders the fields that the replicas' Pod spec needs for either type of PersistentVolume.
+Arguments: `pod` (that spec), and the volume's `path`.
+*/ -}}
+{{- define "holdfast.localPod" }}
+{{- $replica := first .pod.containers }}
+{{- $group := 65532 }}
+{{- range $field := list "runAsGroup" "fsGroup" }}
+  {{- $id := dig $field nil (default (dict) $.pod.securityContext) }}
+  {{- if not (kindIs "invalid" $id) }}{{ $group = $id }}{{ end }}
+{{- end }}
+# The kubelet applies neither an SELinux label nor fsGroup to a hostPath volume.
+securityContext:
+  seLinuxOptions: {type: spc_t, level: s0}
+initContainers:
+  - name: init-volume
+    image: {{ $replica.image | quote }}
+    args: [init-volume, --data-dir=/var/lib/holdfast, --group={{ int $group }}]
+    resources: {{ toJson $replica.resources }}
+    securityContext:
+      runAsNonRoot: false
+      runAsUser: 0
+      allowPrivilegeEscalation: false
+      readOnlyRootFilesystem: true
+      capabilities: {drop: [ALL], add: [CHOWN, DAC_OVERRIDE, FOWNER]}
+    volumeMounts:
+      - {name: data, mountPath: /var/lib/holdfast}
+      - {name: directory, mountPath: /mnt/directory, readOnly: true}
+# The kubelet does not create the directory of a `local` volume. Mounting the same path like this does.
+volumes:
+  - name: directory
+    hostPath: {path: {{ .path | quote }}, type: DirectoryOrCreate}
+{{- end }}
+
+{{- /*
+Renders a PersistentVolume on a Node's disk for each replica, pre-bound to its PVC.
+The container runtime resolves a hostPath. The kubelet resolves a `local` path, on Talos inside its own container.
 Arguments: `root` (the chart context), `pod` (the replicas' Pod spec), and the volume's `path` and `size`.
 */ -}}
 {{- define "holdfast.localVolumes" }}
@@ -10,17 +45,20 @@ Arguments: `root` (the chart context), `pod` (the replicas' Pod spec), and the v
   {{- fail (printf "storage.local.nodes is %v: list one Node for each of the %d replicas, or leave it empty" $named $replicas) }}
 {{- end }}
 
-{{- /* An existing PV stays on its Node. */ -}}
+{{- /* An existing PV keeps its Node and its type. */ -}}
+{{- $types := dict }}
 {{- $nodes := dict }}
 {{- range $i := until $replicas }}
   {{- $name := printf "%s-data-holdfast-%d" $namespace $i }}
   {{- if $named }}{{ $_ := set $nodes $name (index $named $i) }}{{ end }}
   {{- with lookup "v1" "PersistentVolume" "" $name }}
     {{- $node := first (first (first .spec.nodeAffinity.required.nodeSelectorTerms).matchExpressions).values }}
+    {{- $_ := set $types $name (ternary "local" "hostPath" (hasKey .spec "local")) }}
+    {{- $path := (get .spec (get $types $name)).path }}
     {{- if and $named (ne $node (index $named $i)) }}
       {{- fail (printf "storage.local.nodes[%d] is %s, but the PersistentVolume %s is on %s. To move the replica, see docs/operations/members.md#replace-a-node" $i (index $named $i) $name $node) }}
-    {{- else if ne .spec.local.path $.path }}
-      {{- fail (printf "storage.local.path is %s, but the PersistentVolume %s is at %s, which cannot change" $.path $name .spec.local.path) }}
+    {{- else if ne $path $.path }}
+      {{- fail (printf "storage.local.path is %s, but the PersistentVolume %s is at %s, which cannot change" $.path $name $path) }}
     {{- else if eq (dig "status" "phase" "" .) "Released" }}
       {{- fail (printf "the PersistentVolume %s is Released because its PVC was deleted. To reuse its data on %s, run: kubectl patch pv %s -p '{\"spec\":{\"claimRef\":{\"uid\":null}}}'. Otherwise delete the PersistentVolume" $name $node $name) }}
     {{- end }}
@@ -87,8 +125,12 @@ spec:
     namespace: {{ $namespace | quote }}
     name: data-holdfast-{{ $i }}
   persistentVolumeReclaimPolicy: Retain
-  local:
+  {{- $type := coalesce (get $types $name) $.root.Values.storage.local.volumeType "hostPath" }}
+  {{ $type }}:
     path: {{ $.path | quote }}
+    {{- if eq $type "hostPath" }}
+    type: DirectoryOrCreate
+    {{- end }}
   nodeAffinity:
     required:
       nodeSelectorTerms:

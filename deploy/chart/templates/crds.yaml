@@ -2,30 +2,22 @@
 The CRDs are templates, because Helm 4 applies the directory crds/ over existing CRDs, and no Helm version upgrades them.
 An object is part of the release only if it does not exist yet, or if this release has created it.
 */ -}}
-{{- $paths := list "holdfast.dev/reservations.yaml" "holdfast.dev/reader.yaml" }}
-{{- if eq .Values.mode "standalone" }}{{ $paths = append $paths "crd.antrea.io.yaml" }}{{ end }}
-{{- if not (dig "crds" "install" true .Values.AsMap) }}{{ $paths = list }}{{ end }}
 {{- $release := printf "%s/%s" .Release.Namespace .Release.Name }}
 {{- $names := list }}
-{{- range $path := $paths }}
-  {{- range splitList "\n---\n" ($.Files.Get (print "files/crds/" $path)) }}
-    {{- $object := fromYaml . }}
-    {{- if $object.kind }}
-      {{- $live := lookup $object.apiVersion $object.kind "" $object.metadata.name }}
-      {{- $annotations := dig "metadata" "annotations" (dict) $live }}
-      {{- $owner := printf "%s/%s" (get $annotations "meta.helm.sh/release-namespace") (get $annotations "meta.helm.sh/release-name") }}
-      {{- /* Antrea's CRD may have been applied over ours. That leaves Helm's annotations, but not our labels. */ -}}
-      {{- $isOurs := eq $owner $release }}
-      {{- range $name, $value := $object.metadata.labels }}
-        {{- $isOurs = and $isOurs (eq $value (dig "metadata" "labels" $name "" $live)) }}
-      {{- end }}
-      {{- if or (not $live) $isOurs }}
-        {{- $_ := set $object.metadata "annotations" (merge (dict "helm.sh/resource-policy" "keep") (default (dict) $object.metadata.annotations)) }}
-        {{- if eq $object.kind "CustomResourceDefinition" }}{{ $names = append $names $object.metadata.name }}{{ end }}
+{{- range $object := include "holdfast.crdObjects" . | fromJsonArray }}
+  {{- $live := lookup $object.apiVersion $object.kind "" $object.metadata.name }}
+  {{- $annotations := dig "metadata" "annotations" (dict) $live }}
+  {{- $owner := printf "%s/%s" (get $annotations "meta.helm.sh/release-namespace") (get $annotations "meta.helm.sh/release-name") }}
+  {{- /* Antrea's CRD may have been applied over ours. That leaves Helm's annotations, but not our labels. */ -}}
+  {{- $isOurs := eq $owner $release }}
+  {{- range $name, $value := $object.metadata.labels }}
+    {{- $isOurs = and $isOurs (eq $value (dig "metadata" "labels" $name "" $live)) }}
+  {{- end }}
+  {{- if or (not $live) $isOurs }}
+    {{- $_ := set $object.metadata "annotations" (merge (dict "helm.sh/resource-policy" "keep") (default (dict) $object.metadata.annotations)) }}
+    {{- if eq $object.kind "CustomResourceDefinition" }}{{ $names = append $names $object.metadata.name }}{{ end }}
 ---
 {{ toYaml $object }}
-      {{- end }}
-    {{- end }}
   {{- end }}
 {{- end }}
 

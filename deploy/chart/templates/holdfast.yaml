@@ -1,9 +1,13 @@
 {{- /*
-Applies the chart's values to the kustomize manifests in deploy/, which are symlinked in files/.
+Applies the chart's values to the kustomize manifests in deploy/, which `cargo xtask generate` copies to files/.
 A test checks that Helm and kustomize render the same objects.
 */ -}}
 {{- $values := .Values }}
 {{- $namespace := .Release.Namespace }}
+{{- /* These releases lack commands that the chart runs, and --reuse-values keeps the previous chart's default image. */ -}}
+{{- if regexMatch ":v?0[.][12][.]0(@|$)" (required "image is missing: expected NAME:TAG" $values.image) }}
+  {{- fail (printf "image is %s, but this chart needs a build of %s under a new tag: set image, or use --reset-then-reuse-values instead of --reuse-values" $values.image .Chart.AppVersion) }}
+{{- end }}
 {{- /* Helm removes a value that is set to null. */ -}}
 {{- range $key := list "storage" "options" "pod" "agent" }}{{ $_ := set $values $key (default (dict) (get $values $key)) }}{{ end }}
 {{- range $key := list "options" "pod" }}{{ $_ := set $values.agent $key (default (dict) (get $values.agent $key)) }}{{ end }}
@@ -67,6 +71,7 @@ A test checks that Helm and kustomize render the same objects.
     {{- end }}
   {{- end }}
 {{- end }}
+{{- $objects = concat $objects (include "holdfast.crdUpgrade" (dict "root" . "pod" $certs.spec.template.spec) | fromYamlArray) }}
 
 {{- $members := list }}
 {{- $endpoints := list }}
@@ -199,6 +204,7 @@ A test checks that Helm and kustomize render the same objects.
   {{- if $template }}
     {{- $_ := set (first $template.spec.containers) "image" $values.image }}
     {{- $fields := deepCopy $values.pod }}
+    {{- if eq $object.metadata.name "holdfast-crds" }}{{ $_ := unset $fields "serviceAccountName" }}{{ end }}
     {{- if $hostNetwork }}
       {{- range fromYamlArray ($.Files.Get "files/agent/host-network.yaml") }}
         {{- $_ := set $template.spec (base .path) .value }}
@@ -208,26 +214,25 @@ A test checks that Helm and kustomize render the same objects.
     {{- $_ := set $template "spec" (mergeOverwrite $template.spec $fields) }}
   {{- end }}
 
-  {{- if eq $object.kind "Job" }}
+  {{- if and (eq $object.kind "Job") (eq $object.metadata.name "holdfast-certs") }}
     {{- /* Helm cannot wait for a Job that deletes itself. Jobs are immutable, so each revision gets its own. */ -}}
     {{- $_ := unset $object.spec "ttlSecondsAfterFinished" }}
     {{- $hash := list $.Release.Revision $object.spec | toJson | sha256sum | trunc 8 }}
     {{- $_ := set $object.metadata "name" (print "holdfast-certs-" $hash) }}
   {{- else if and $isLocal (eq $object.kind "StatefulSet") }}
-    {{- /*
-    The kubelet applies the Pod's fsGroup and SELinux label to a local volume, but does not create its directory.
-    Mounting the same path as a hostPath volume creates it.
-    */ -}}
     {{- $path := dig "local" "path" "/var/lib/holdfast" $storage }}
     {{- $pod := $object.spec.template.spec }}
-    {{- $container := first $pod.containers }}
-    {{- $directory := dict "name" "directory" "hostPath" (dict "path" $path "type" "DirectoryOrCreate") }}
-    {{- $_ := set $pod "volumes" (append $pod.volumes $directory) }}
-    {{- $mount := dict "name" "directory" "mountPath" "/mnt/directory" "readOnly" true }}
-    {{- $_ := set $container "volumeMounts" (append $container.volumeMounts $mount) }}
+    {{- $fields := include "holdfast.localPod" (dict "pod" $pod "path" $path) | fromYaml }}
+    {{- range $list := list "volumes" "initContainers" }}
+      {{- $_ := set $pod $list (concat (default (list) (get $pod $list)) (get $fields $list)) }}
+    {{- end }}
+    {{- $_ := merge $pod (pick $fields "securityContext") }}
     {{- /* While its PV is being replaced, the PVC must not bind to an unrelated one. */ -}}
     {{- $_ := set (first $object.spec.volumeClaimTemplates).spec "selector" (deepCopy $object.spec.selector) }}
     {{- include "holdfast.localVolumes" (dict "root" $ "pod" $pod "path" $path "size" $size) }}
+  {{- end }}
+  {{- if and ($.Capabilities.APIVersions.Has "security.openshift.io/v1") (has $object.kind (list "StatefulSet" "DaemonSet" "Job")) }}
+    {{- include "holdfast.sccBinding" $object }}
   {{- end }}
 ---
 {{ toYaml $object }}

@@ -1,0 +1,14 @@
+# `cargo xtask generate` copies this from deploy/options/egress-gateway/agents.yaml.
+- op: add
+  path: /spec/template/spec/containers/0/env/-
+  value:
+    name: HOLDFAST_AGENT_GATEWAY
+    value: "true"
+# NET_ADMIN is for addresses, routes, nftables and conntrack. NET_RAW is for ARP and neighbour discovery.
+- op: add
+  path: /spec/template/spec/containers/0/securityContext/capabilities/add
+  value: [NET_ADMIN, NET_RAW]
+# A stopping agent takes up to 5 s to get a restart lease or to release its Egress IPs.
+- op: replace
+  path: /spec/template/spec/terminationGracePeriodSeconds
+  value: 10

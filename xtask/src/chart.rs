@@ -1,0 +1,55 @@
+//! The chart's copies of the kustomize manifests. Helm reads nothing outside a chart, and Flux drops symlinks.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use xshell::{Shell, cmd};
+
+const FILES: &str = "deploy/chart/files";
+/// The files of `deploy` that the templates read, as git pathspecs.
+const SOURCES: [&str; 13] = [
+    "agent/daemonset.yaml",
+    "agent/host-network.yaml",
+    "agent/replica-services.yaml",
+    "agent/roles.yaml",
+    "*/rbac.yaml",
+    "crds",
+    "group",
+    "options/cert-manager/certificates.yaml",
+    "options/egress-gateway",
+    "options/prometheus",
+    ":!crds*/kustomization.yaml",
+    ":!group/kustomization.yaml",
+    ":!options/egress-gateway/kustomization.yaml",
+];
+
+/// The path and the text of each copy.
+fn render_copies(sh: &Shell) -> Result<Vec<(String, String)>> {
+    let sources = cmd!(sh, "git -C deploy ls-files --cached --others --exclude-standard").args(SOURCES).read()?;
+    let render = |source: &str| {
+        let text = sh.read_file(format!("deploy/{source}"))?;
+        let path = format!("{FILES}/{}", source.replace("/rbac.yaml", ".yaml"));
+        Ok((path, format!("# `cargo xtask generate` copies this from deploy/{source}.\n{text}")))
+    };
+    sources.lines().map(render).collect()
+}
+
+/// Writes the copies.
+pub fn copy_manifests(sh: &Shell) -> Result<()> {
+    let copies = render_copies(sh)?;
+    sh.remove_path(FILES)?;
+    Ok(copies.iter().try_for_each(|(path, text)| sh.write_file(path, text))?)
+}
+
+/// Fails if a copy is stale, missing or left over, or if `deploy` has a symlink.
+pub fn check_copies(sh: &Shell) -> Result<()> {
+    let links = cmd!(sh, "find deploy -type l").read()?;
+    ensure!(links.is_empty(), "Flux would drop these symlinks:\n{links}");
+    let found = cmd!(sh, "find {FILES} -type f").read()?;
+    let mut found: BTreeSet<&str> = found.lines().collect();
+    for (path, text) in render_copies(sh)? {
+        ensure!(found.remove(&*path) && sh.read_file(&path)? == text, "{path} is stale: run `cargo xtask generate`");
+    }
+    ensure!(found.is_empty(), "{found:?} have no source: run `cargo xtask generate`");
+    Ok(())
+}
