@@ -1,7 +1,7 @@
 //! A real control plane on loopback: etcd, an API server, and the controllers that create StatefulSet Pods.
 //!
 //! Each test has exclusive use of one and then hands it to a later test, so there is one per test thread. There is no
-//! kubelet and no scheduler. Holdfast's CRDs are installed.
+//! kubelet and no scheduler.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -116,16 +116,19 @@ pub fn control_plane() -> Exclusive {
     Exclusive(Some(idle.unwrap_or_else(new_control_plane)))
 }
 
-/// Starts a control plane that no other test has used.
+/// Starts a control plane that no other test has used, and installs Holdfast's CRDs.
 pub fn new_control_plane() -> ControlPlane {
     static STARTED: AtomicUsize = AtomicUsize::new(0);
     let directory = log_directory(&format!("control-plane-{}", STARTED.fetch_add(1, Ordering::Relaxed)));
     let addresses = <[String; 3]>::try_from(free_addresses(3)).expect("as many as it asks for");
-    ControlPlane::start(Setup { directory, addresses, users: &[], manager: &[CONTROLLERS] }).expect("a control plane")
+    let setup = Setup { directory, addresses, users: &[], manager: &[CONTROLLERS] };
+    let control_plane = ControlPlane::start(setup).expect("a control plane");
+    control_plane.install_crds();
+    control_plane
 }
 
 impl ControlPlane {
-    /// Starts the servers one after the other, and waits until they are ready.
+    /// Starts the servers one after the other, and waits until they are ready. The cluster has nothing of Holdfast.
     pub fn start(setup: Setup) -> Result<ControlPlane, String> {
         let Setup { directory, addresses: [etcd_client, etcd_peer, api], .. } = setup;
         let key = rcgen::KeyPair::generate().map_err(|error| format!("a key for tokens: {error}"))?;
@@ -167,7 +170,6 @@ impl ControlPlane {
             base: Once::new(),
             etcd: Mutex::new(etcd),
         };
-        one.install_definitions()?;
         eprintln!("a control plane runs at {url}, its logs are in {}", one.directory.display());
         Ok(one)
     }
@@ -185,22 +187,10 @@ impl ControlPlane {
         self.kubectl(&["apply", "--server-side", "--validate=strict", "-k", base])
     }
 
-    fn install_definitions(&self) -> Result<(), String> {
-        let base = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/crds");
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/crds/crd.antrea.io.yaml");
-        let own = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/crds/holdfast.dev/reservations.yaml");
-        for args in [
-            ["apply", "--server-side", "--validate=strict", "-k", base],
-            // `wait` knows no kustomizations.
-            ["wait", "--for=condition=Established", "--timeout=60s", "-f", file],
-            ["wait", "--for=condition=Established", "--timeout=60s", "-f", own],
-        ] {
-            let ran = self.kubectl(&args);
-            if ran.code != 0 {
-                return Err(format!("our definitions are refused: {}", ran.err));
-            }
-        }
-        Ok(())
+    /// Applies the CRDs, and waits until they are served.
+    pub fn install_crds(&self) {
+        self.apply_crds().expect(0);
+        self.kubectl(&["wait", "--for=condition=Established", "--timeout=60s", "crds", "--all"]).expect(0);
     }
 
     /// Runs kubectl as the administrator.
@@ -488,6 +478,8 @@ fn etcd_args(directory: &Path, client: &str, peer: &str) -> Vec<String> {
 
 fn api_server_args(directory: &Path, etcd: &str, address: &str) -> Vec<String> {
     let (host, port) = address.rsplit_once(':').expect("has a port");
+    let host = host.trim_matches(['[', ']']);
+    let services = if host.contains(':') { "fd96::/112" } else { "10.96.0.0/16" };
     let file = |name: &str| directory.join(name).display().to_string();
     // Endpoints must not contain an address of loopback.
     let endpoints = if host.starts_with("127.") { "none" } else { "lease" };
@@ -507,7 +499,7 @@ fn api_server_args(directory: &Path, etcd: &str, address: &str) -> Vec<String> {
         "--authorization-mode=Node,RBAC".to_owned(),
         // It reaches the kubelets by address, because no server knows the names of Nodes.
         "--kubelet-preferred-address-types=InternalIP".to_owned(),
-        "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
+        format!("--service-cluster-ip-range={services}"),
         format!("--audit-policy-file={}", file("audit-policy.yaml")),
         format!("--audit-log-path={}", file("audit.log")),
     ]

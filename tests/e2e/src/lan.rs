@@ -83,8 +83,16 @@ impl Suite {
 }
 
 /// The `main` of a test program. It takes the arguments of libtest. `--test-threads` limits the suites that run at once.
-pub fn main(mut suites: Vec<Suite>) -> ExitCode {
-    let mut arguments = Arguments::from_args();
+pub fn main(suites: Vec<Suite>) -> ExitCode {
+    run_suites(suites, Arguments::from_args())
+}
+
+/// The same for suites that each need the whole machine.
+pub fn main_serially(suites: Vec<Suite>) -> ExitCode {
+    run_suites(suites, Arguments { test_threads: Some(1), ..Arguments::from_args() })
+}
+
+fn run_suites(mut suites: Vec<Suite>, mut arguments: Arguments) -> ExitCode {
     if arguments.list {
         return libtest_mimic::run(&arguments, suites.into_iter().flat_map(|it| it.trials).collect()).exit_code();
     }

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use holdfast_test_support::binary;
 
-/// The tools that are Helm 3 and Helm 4.
-pub const HELMS: [&str; 2] = ["helm", "helm4/helm"];
+/// The tools that are Helm 3, Helm 4, and the oldest Helm that the manual names.
+pub const HELMS: [&str; 3] = ["helm", "helm4/helm", "oldest-helm/helm"];
 
 /// The directory of the pinned tools.
 pub fn tools() -> PathBuf {
@@ -47,7 +47,7 @@ impl Release {
     pub const LAST: Release = Release { commit: "727ea03", version: 2 };
     pub const ALL: [Release; 2] = [Release::FIRST, Release::LAST];
 
-    /// Its `holdfast`.
+    /// Its `holdfast`. Its image `holdfast.tar` and its `deploy` lie beside it.
     #[track_caller]
     pub fn binary(self) -> PathBuf {
         tool(&format!("released/{}/holdfast", self.commit))

@@ -3,4 +3,5 @@
 pub mod nodes;
 pub mod replicas;
 pub mod runtime;
+pub mod traffic;
 pub mod workloads;

@@ -43,6 +43,16 @@ impl Deref for Cluster {
 impl Cluster {
     /// Starts the control plane. This process must be on a LAN: see [`lan`](crate::lan).
     pub fn without_nodes(directory: PathBuf) -> Cluster {
+        Cluster::start_control_plane(directory, "10.88.0.1:6443")
+    }
+
+    /// The same for a cluster whose Nodes, Pods and Services have no IPv4 address.
+    pub fn ipv6_only(directory: PathBuf) -> Cluster {
+        std::fs::write(directory.join("ipv6-only"), "").expect("writes");
+        Cluster::start_control_plane(directory, "[fd88::1]:6443")
+    }
+
+    fn start_control_plane(directory: PathBuf, api_server: &str) -> Cluster {
         let names: Vec<String> = (1..=SPARE).map(|number| format!("system:node:node{number}")).collect();
         let mut users = vec![(SCHEDULER, ""), ("system:kube-proxy", ""), (DNS, "system:masters")];
         users.extend(names.iter().map(|name| (name.as_str(), "system:nodes")));
@@ -50,7 +60,7 @@ impl Cluster {
         let authority = format!("--root-ca-file={}", directory.join(CERTIFICATE).display());
         let setup = Setup {
             directory: directory.clone(),
-            addresses: ["127.0.0.1:2379", "127.0.0.1:2380", "10.88.0.1:6443"].map(str::to_owned),
+            addresses: ["127.0.0.1:2379", "127.0.0.1:2380", api_server].map(str::to_owned),
             users: &users,
             manager: &[&authority, "--node-monitor-grace-period=25s"],
         };
@@ -73,16 +83,21 @@ impl Cluster {
     /// Starts Nodes that have no Pod network yet, so they are not Ready. The default class has a volume on each.
     #[must_use]
     pub fn with_nodes(mut self) -> Cluster {
-        self.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
-        for number in NODES {
-            self.add_volume(number);
-        }
+        self.add_storage_class();
         self.start_nodes();
         self
     }
 
+    /// Adds a default `StorageClass` with a volume on each Node.
+    pub fn add_storage_class(&self) {
+        self.kubectl(&["apply", "--server-side", "-f", &format!("{SCRIPTS}/storage.yaml")]).expect(0);
+        for number in NODES {
+            self.add_volume(number);
+        }
+    }
+
     /// Starts Nodes with a default network, Debian's CNI plugins and kube-proxy in iptables mode. There is no
-    /// `StorageClass`.
+    /// `StorageClass`. As on Talos, their kubelets do not see the Node's `/var/lib`.
     #[must_use]
     pub fn with_ordinary_nodes(mut self) -> Cluster {
         std::fs::write(self.directory.join("ordinary"), "").expect("writes");
@@ -142,6 +157,12 @@ impl Cluster {
         let mut enter = Command::new("nsenter");
         enter.args([format!("--target={process}"), format!("--pid=/proc/{process}/ns/pid_for_children")]);
         run(enter.args(["--mount", "--net", "bash", "-ec", &format!("PATH=/run/programs:$PATH; {script}")]))
+    }
+
+    /// The network namespaces of the Pods on all Nodes.
+    pub fn pod_namespaces(&self) -> Vec<PathBuf> {
+        let list = |node: &Child| std::fs::read_dir(format!("/proc/{}/root/run/netns", node.id()));
+        self.nodes.iter().flatten().flat_map(list).flatten().flatten().map(|entry| entry.path()).collect()
     }
 
     /// Restarts a Node's kube-proxy in iptables mode. The Node boots in nftables mode.

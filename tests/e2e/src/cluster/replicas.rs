@@ -32,15 +32,22 @@ impl Replicas {
         Replicas::install(cluster, "README.md", "Install on Kubernetes", &chart()).await
     }
 
-    /// Runs the commands of a section, checks the output that it shows, and waits until replicas and agents are ready.
+    /// Runs the commands of a section, checks their exit codes and the output that it shows, and waits until replicas
+    /// and agents are ready.
     async fn install(cluster: Cluster, page: &str, heading: &str, checkout: &TempDir) -> Replicas {
         let page = std::fs::read_to_string(Path::new(ROOT).join(page)).expect("it is there").replace("\\\n", "");
         let section = page.split_once(&format!("# {heading}\n")).expect("a section").1.split("\n#").next();
         let lines = section.into_iter().flat_map(str::lines).filter_map(|line| line.strip_prefix("    "));
         let (commands, output): (Vec<&str>, Vec<&str>) = lines.partition(|line| line.starts_with("$ "));
         assert!(!commands.is_empty() && !output.is_empty(), "{section:?}");
-        let script: Vec<&str> = commands.iter().map(|command| &command[2..]).collect();
-        let printed = cluster.shell(checkout.path(), &script.join("\n")).expect(0).out;
+        let existing = cluster.kube("get crds,namespaces,clusterroles,priorityclasses --output=name");
+        assert!(!existing.contains("holdfast") && !existing.contains("antrea"), "a new user has none: {existing}");
+        let mut printed = String::new();
+        for command in commands {
+            let ran = cluster.shell(checkout.path(), &command[2..]);
+            assert_eq!(ran.code, 0, "{command}\n{}{}", ran.out, ran.err);
+            printed += &ran.out;
+        }
         for shown in output {
             assert!(printed.contains(shown), "{shown} is not in {printed}");
         }
@@ -117,7 +124,9 @@ impl Fixture for Replicas {
 fn checkout() -> TempDir {
     let root = tempfile::tempdir().expect("a temporary directory");
     run(Command::new("cp").arg("-a").arg(Path::new(ROOT).join("deploy")).arg(root.path())).expect(0);
-    add_variables(&root, "group/statefulset.yaml", &SLOW_ELECTIONS);
+    for file in ["group/statefulset.yaml", "chart/files/group/statefulset.yaml"] {
+        add_variables(&root, file, &SLOW_ELECTIONS);
+    }
     root
 }
 

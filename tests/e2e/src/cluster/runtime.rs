@@ -95,6 +95,7 @@ impl Runtime {
     /// Starts the replica and the agent of a build. Its CNI plugin lies beside the binary.
     pub async fn of_build(binary: &Path, directory: PathBuf) -> Runtime {
         let cluster = Cluster::without_nodes(directory);
+        cluster.install_crds();
         cluster.apply(&[node("driven"), pool("lan", "10.88.100.1", "10.88.100.8", "10.88.0.1/16")]);
         let (pods, mut uids) = (Api::default_namespaced(cluster.client().await), Vec::new());
         for number in 0..PODS {

@@ -1,7 +1,7 @@
 //! Pools and Pods in the cluster.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -86,6 +86,15 @@ impl Cluster {
         ]);
         pod["spec"]["runtimeClassName"] = name.into();
         pod
+    }
+
+    /// Waits until the three Pods of the example's StatefulSet run, and returns their IPs.
+    pub async fn example_ips(&self) -> Vec<IpAddr> {
+        let mut all = Vec::new();
+        for ordinal in 0..3 {
+            all.push(self.running(&format!("db-{ordinal}")).await[0].parse().expect("an IP"));
+        }
+        all
     }
 
     /// Waits until a Pod runs, and returns its addresses.

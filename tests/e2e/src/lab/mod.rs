@@ -71,6 +71,7 @@ impl Fixture for Lab {
             manager: &["--controllers=serviceaccount-controller"],
         };
         let control_plane = ControlPlane::start(setup).expect("a control plane");
+        control_plane.install_crds();
         // Replicas, agents and the observer inherit this, so that the load of other tests cannot either.
         if let Err(error) = rustix::process::setpriority_process(None, -5) {
             println!("the lab runs at the usual priority: {error}");

@@ -57,8 +57,8 @@ impl Places {
         let peers = "holdfast-peers.holdfast.svc";
         let name = |(i, address): (usize, &String)| (format!("holdfast-{i}.{peers}:7601"), address.clone());
         let mut places: BTreeMap<String, String> = self.grpc.iter().enumerate().map(name).collect();
-        places.insert("0.0.0.0:7601".to_owned(), self.grpc[ordinal].clone());
-        places.insert("0.0.0.0:7680".to_owned(), self.http[ordinal].clone());
+        places.insert("[::]:7601".to_owned(), self.grpc[ordinal].clone());
+        places.insert("[::]:7680".to_owned(), self.http[ordinal].clone());
         // All replicas are at one address, which the certificate names in place of their names.
         let (host, _) = self.grpc[ordinal].split_once(':').expect("host:port");
         places.insert(format!("*.{peers}"), host.to_owned());

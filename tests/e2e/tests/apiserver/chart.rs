@@ -1,4 +1,4 @@
-//! What Helm 3 and Helm 4 do with `deploy/chart` to CRDs and volumes. The kubelet tier has the Pods, and `--wait`.
+//! What three versions of Helm do with `deploy/chart` to CRDs and volumes. The kubelet tier has the Pods, and `--wait`.
 
 use std::path::Path;
 
@@ -12,6 +12,17 @@ const INSTALL: &str = "helm install holdfast deploy/chart --create-namespace";
 const UPGRADE: &str = "helm upgrade holdfast deploy/chart --reuse-values";
 const POOLS: &str = "crd/ippools.crd.antrea.io";
 const CRDS: &str = "kubectl get crds --output=jsonpath='{range .items[*]}{.metadata.resourceVersion} {end}'";
+/// Does the work of the Job controller and the kubelet for the hook, with its arguments and its ServiceAccount.
+const RUN_HOOK: &str = r#"
+    job() { kubectl -n holdfast "$1" job/holdfast-crds "${@:2}"; }
+    job wait --for=create --timeout=1m
+    token=$(kubectl -n holdfast create token "$(job get -o jsonpath={..serviceAccountName})")
+    cp "$KUBECONFIG" "$KUBECONFIG.hook"
+    kubectl --kubeconfig "$KUBECONFIG.hook" config set-credentials admin --token "$token"
+    KUBECONFIG=$KUBECONFIG.hook holdfast $(job get -o 'jsonpath={..args[*]}')
+    now=$(date -u +%FT%TZ)
+    job patch --subresource=status --type=merge -p "status: {startTime: '$now', completionTime: '$now', succeeded: 1,
+        conditions: [{type: SuccessCriteriaMet, status: 'True'}, {type: Complete, status: 'True'}]}""#;
 
 /// A cluster that no other test uses, and one version of Helm.
 struct Operator<'a> {
@@ -52,7 +63,7 @@ impl Operator<'_> {
 }
 
 #[test]
-fn both_helms_keep_crds_pools_and_volumes() {
+fn every_helm_keeps_crds_pools_and_volumes() {
     let control_plane = new_control_plane();
     // `a` is tainted and `b` cordoned. `c` and `d` are in one zone.
     for (name, zone, spec) in [
@@ -73,40 +84,56 @@ fn both_helms_keep_crds_pools_and_volumes() {
     for helm in HELMS {
         let operator = Operator { control_plane: &control_plane, helm };
         control_plane.apply_crds().expect(0);
-        an_upgrade_from_the_last_release_leaves_existing_crds_alone(&operator);
-        operator.run("kubectl delete -k deploy/crds");
+        an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(&operator);
+        operator.run("kubectl delete -k deploy/crds; holdfast preflight --kubernetes --helm --local-storage");
         volumes_stay_on_their_nodes(&operator);
         uninstalling_keeps_pools_and_volumes(&operator);
         a_replaced_crd_is_neither_overwritten_nor_deleted(&operator);
         operator.run("kubectl delete -k deploy/crds");
         (0..3).for_each(|ordinal| operator.delete_volume(ordinal));
     }
-    the_template_applies_and_again_with_another_image(&Operator { control_plane: &control_plane, helm: HELMS[0] });
+    the_template_applies_and_again_with_another_image(&Operator { control_plane: &control_plane, helm: HELMS[2] });
 }
 
-fn an_upgrade_from_the_last_release_leaves_existing_crds_alone(operator: &Operator) {
+fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &Operator) {
     operator.run("kubectl wait --for=condition=Established crds --all");
     let before = operator.run(CRDS);
     operator.run(&format!("helm install holdfast {RELEASED} --create-namespace --set storage=2Gi,agent.enabled=true"));
+    operator.refuses(UPGRADE, "image is holdfast:0.1.0, but this chart needs");
     operator.run(&format!("{UPGRADE} --set image=holdfast:next"));
     let fields = "{..containers[0].image} {..volumeClaimTemplates[0]..storage}";
     let set = format!("kubectl -n holdfast get statefulset/holdfast --output=jsonpath='{fields}'");
     assert_eq!(operator.run(&set), "holdfast:next 2Gi");
-    operator.run("helm uninstall holdfast");
+    assert_eq!(operator.run(CRDS), before);
+
+    // Both CRDs lose a column, and that of IPPools becomes Antrea's.
+    let crds = format!("crd/egresses.crd.antrea.io {POOLS}");
+    let patch = r#"[{"op":"remove","path":"/spec/versions/0/additionalPrinterColumns/0"}]"#;
+    operator.run(&format!("kubectl patch {crds} --type=json -p '{patch}'; kubectl label {POOLS} holdfast.dev/crds-"));
+    let printed = operator.run(&format!("{UPGRADE} --timeout 2m & {RUN_HOOK}; wait $!"));
+    assert!(printed.contains("egresses.crd.antrea.io: upgraded"), "{printed}");
+    assert!(printed.contains("ippools.crd.antrea.io: skipped: it is Antrea's"), "{printed}");
+    operator.refuses("kubectl get clusterrolebinding/holdfast-crds", "not found");
+    // This would time out with another hook.
+    let before = operator.run(CRDS);
+    operator.run(&format!("{UPGRADE} --timeout 20s; helm uninstall holdfast"));
     assert_eq!(operator.run(CRDS), before);
 }
 
 fn volumes_stay_on_their_nodes(operator: &Operator) {
     let install = format!("{INSTALL} --set storage.local.enabled=true");
     operator.refuses(&format!("{install},replicas=5"), "these are schedulable: [c d e f]");
-    let notes = operator.run(&install);
+    // This is the type of the volumes of 0.2.0.
+    let notes = operator.run(&format!("{install},storage.local.volumeType=local"));
     assert!(notes.contains("holdfast status --kubernetes"), "{notes}");
     assert_eq!(operator.nodes(), "c e f");
     operator.refuses(&format!("{UPGRADE} --set 'storage.local.nodes={{c,d,f}}'"), "storage.local.nodes[1] is d");
     // A cordon moves no volume. One that is deleted comes back on a schedulable Node.
     operator.run("kubectl cordon c e");
     operator.delete_volume(1);
-    operator.run(&format!("{UPGRADE}; kubectl uncordon c e"));
+    operator.run(&format!("{UPGRADE} --set storage.local.volumeType=hostPath; kubectl uncordon c e"));
+    let host_paths = operator.run("kubectl get pv --output=jsonpath='{.items[?(@.spec.hostPath)].metadata.name}'");
+    assert_eq!(host_paths, "holdfast-data-holdfast-1", "the others keep their type");
     assert_eq!(operator.nodes(), "c d f");
 }
 
@@ -136,7 +163,8 @@ fn a_replaced_crd_is_neither_overwritten_nor_deleted(operator: &Operator) {
 fn the_template_applies_and_again_with_another_image(operator: &Operator) {
     let values = "--set 'storage.local.enabled=true,storage.local.nodes={f,e,d}'";
     let apply = |image: &str| {
-        let template = format!("helm template holdfast deploy/chart {values} --set image={image}");
+        let template =
+            format!("helm template holdfast deploy/chart --kube-version 1.31.0 {values} --set image={image}");
         format!("{template} | kubectl apply --server-side --field-manager=holdfast -f -")
     };
     // kubectl's default field manager would silently take over what a client-side apply has created.

@@ -31,6 +31,8 @@ pub async fn process(client: &Client, pod: &Pod, directory: &Path, mut places: B
     let mut process = command();
     process.args(container.args.iter().flatten().map(|arg| here(&expanded(arg, &known))));
     process.envs(known.iter().map(|(name, value)| (name, here(value))));
+    // The temporary directory that stands for the volume may be on tmpfs.
+    process.env_remove("HOLDFAST_REQUIRE_PERSISTENT_STORAGE");
     process
 }
 

@@ -204,3 +204,54 @@ fn the_chart_makes_the_same_gateway_and_refuses_it_beside_antrea() {
         assert!(refused.contains(&format!("agent.egressGateway requires {needed}")), "{refused}");
     }
 }
+
+/// Whether OpenShift's SCC `nonroot-v2` admits a Pod, by the fields of its published definition.
+fn is_admitted_by_nonroot(pod: &Value) -> bool {
+    let list = |field: &str| pod[field].as_array().into_iter().flatten();
+    let restricted = json!({
+        "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]},
+    });
+    let context = &pod["securityContext"];
+    pod["hostNetwork"] != true
+        && context["runAsUser"].as_u64() > Some(0)
+        && context["seLinuxOptions"].is_null()
+        && context["seccompProfile"]["type"] == "RuntimeDefault"
+        && list("volumes").all(|it| ["secret", "configMap", "projected"].iter().any(|kind| it.get(kind).is_some()))
+        && list("containers").chain(list("initContainers")).all(|it| it["securityContext"] == restricted)
+}
+
+#[test]
+fn on_openshift_each_workload_gets_the_narrowest_scc_that_admits_it() {
+    let choices = [
+        "--set=hostNetwork=true",
+        "--set=agent.enabled=true,agent.egressGateway=true",
+        "--set=storage.local.enabled=true,storage.local.nodes={a,b,c}",
+        "--set=certManager=true",
+    ];
+    for subset in 0..1 << choices.len() {
+        let mut values = vec!["--api-versions=security.openshift.io/v1"];
+        values.extend((0..choices.len()).filter(|bit| subset >> bit & 1 == 1).map(|bit| choices[bit]));
+        let made = by_helm("other", &values);
+        let paths = ["/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];
+        let pods: Vec<&Value> = made.values().flat_map(|it| paths.map(|path| it.pointer(path))).flatten().collect();
+        assert!(!pods.is_empty());
+        for pod in pods {
+            let subjects = json!([{"kind": "ServiceAccount", "name": pod["serviceAccountName"], "namespace": "other"}]);
+            let bindings = made.values().filter(|it| it["kind"] == "RoleBinding" && it["subjects"] == subjects);
+            let roles = bindings.map(|it| ("Role".to_owned(), it["roleRef"]["name"].as_str().expect("text").into()));
+            let rules: Vec<&Value> = roles.map(|key| &made[&key]["rules"][0]).collect();
+            let expected = json!({
+                "apiGroups": ["security.openshift.io"], "resources": ["securitycontextconstraints"], "verbs": ["use"],
+                "resourceNames": [if is_admitted_by_nonroot(pod) { "nonroot-v2" } else { "privileged" }],
+            });
+            assert!(rules.contains(&&expected), "{values:?}: {rules:?} for {pod}");
+        }
+    }
+}
+
+#[test]
+fn the_chart_takes_the_proxy_variables_of_the_manual() {
+    let made = by_helm("holdfast", &["--set=options.HTTPS_PROXY=http://proxy.example,options.NO_PROXY=10.96.0.0/12"]);
+    let replicas = made[&("StatefulSet".to_owned(), "holdfast".to_owned())].to_string();
+    assert!(replicas.contains("http://proxy.example") && replicas.contains("NO_PROXY"), "{replicas}");
+}

@@ -3,17 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use holdfast_api::v1::{StatusRequest, StatusResponse};
 use holdfast_e2e::case;
 use holdfast_e2e::cluster::nodes::{Cluster, SPARE};
 use holdfast_e2e::cluster::replicas::{Replicas, chart};
+use holdfast_e2e::cluster::traffic::Traffic;
 use holdfast_e2e::cluster::workloads::is_reachable;
 use holdfast_e2e::lan::{Case, Fixture, RUNTIME};
 use holdfast_e2e::tools::{HELMS, tool};
 use holdfast_test_support::{Process, ROOT};
-use tokio::net::UdpSocket;
 
 use crate::load::Load;
 use crate::restore;
@@ -75,6 +74,7 @@ async fn leader(replicas: &Replicas) -> String {
 
 pub const CASES: &[Case<Installed>] = &[
     case!(async the_pods_of_the_readme_leave_from_their_egress_ip),
+    case!(async a_new_cluster_is_on_disk_and_at_the_newest_version),
     case!(one_replica_runs_on_each_node),
     case!(helm_waits_for_the_job),
     case!(kubectl_shows_what_the_ledger_decides),
@@ -92,23 +92,19 @@ pub const CASES: &[Case<Installed>] = &[
 ];
 
 async fn the_pods_of_the_readme_leave_from_their_egress_ip(replicas: &Replicas) {
-    // `tests/e2e/cluster/lan` gives the router this address, which is not on the LAN.
-    let outside = UdpSocket::bind("198.51.100.1:7000").await.expect("the port is free");
-    // The Pods' image has no program that sends. No other Pod has a network namespace yet.
-    let send = "shopt -s nullglob; for pod in /var/run/netns/*; do
-        nsenter --net=$pod bash -c \"echo -n $pod > /dev/udp/198.51.100.1/7000\"; done";
-    let (mut heard, mut text) = (BTreeSet::new(), [0; 128]);
-    eventually("all three Pods are heard from the Egress IP", async || {
-        for node in replicas.cluster.powered() {
-            replicas.cluster.on(node, send);
-        }
-        let pause = Duration::from_millis(200);
-        while let Ok(Ok((length, source))) = tokio::time::timeout(pause, outside.recv_from(&mut text)).await {
-            heard.extend((source.ip().to_string() == "10.88.200.10").then(|| text[..length].to_vec()));
-        }
-        (heard.len() >= 3).then_some(())
-    })
-    .await;
+    let pods = replicas.cluster.example_ips().await;
+    Traffic::start(&replicas.cluster, &pods, [10, 88, 200, 10].into()).expect_no_loss();
+}
+
+/// The chart sets a rollback window, and the kubelets have a `/var/lib` of their own in memory.
+async fn a_new_cluster_is_on_disk_and_at_the_newest_version(replicas: &Replicas) {
+    for node in replicas.cluster.powered() {
+        replicas.cluster.on(node, "test -f /var/lib/holdfast/identity").expect(0);
+    }
+    for replica in status(replicas).await {
+        assert!(replica.rules.as_ref().is_some_and(|it| it.in_force == it.known), "{replica:?}");
+        assert!(replica.warnings.iter().all(|it| !it.contains("can erase")), "{replica:?}");
+    }
 }
 
 fn one_replica_runs_on_each_node(replicas: &Replicas) {

@@ -3,6 +3,7 @@
 mod cni;
 mod deployment;
 mod egress;
+mod ipv6;
 mod load;
 mod multus;
 mod node_checks;
@@ -19,5 +20,6 @@ fn main() -> ExitCode {
         Suite::new("pods", pods::CASES),
         Suite::new("deployment", deployment::CASES),
         Suite::new("cni", cni::CASES),
+        Suite::new("ipv6", ipv6::CASES),
     ])
 }

@@ -116,3 +116,31 @@ async fn an_operator_holds_the_rules() {
     mixed.assert_equal(NEXT).await;
     mixed.held_back_by(&[]).await;
 }
+
+/// Within the window the previous build can return. The version rises at its end, or when an operator asks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rollback_window_delays_the_cluster_version() {
+    async fn restart_all(mixed: &mut Mixed, window: &str) {
+        for number in 0..3 {
+            mixed.group.replicas[number].environment = vec![("HOLDFAST_ROLLBACK_WINDOW".into(), window.into())];
+            mixed.restart(number, next_build()).await;
+        }
+    }
+
+    for is_requested in [false, true] {
+        let mut mixed = Mixed::formed().await;
+        restart_all(&mut mixed, "1h").await;
+        mixed.held_back_by(&["the previous release can be restored for 0h59m more (--rollback-window)".into()]).await;
+        mixed.restart(0, present_build()).await;
+        mixed.give(PRESENT).await;
+        mixed.assert_equal(PRESENT).await;
+        if is_requested {
+            mixed.restart(0, next_build()).await;
+            mixed.hold(NEXT).await;
+        } else {
+            restart_all(&mut mixed, "2s").await;
+        }
+        mixed.raised(NEXT).await;
+        mixed.held_back_by(&[]).await;
+    }
+}

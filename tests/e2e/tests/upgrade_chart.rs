@@ -1,0 +1,137 @@
+//! The manual's `helm upgrade` and `helm rollback`, from the chart and the image of each release, on real kubelets.
+//! Pods send through their Egress all the time, and every timeout has its default.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use holdfast_e2e::case;
+use holdfast_e2e::cluster::nodes::{Cluster, NODES};
+use holdfast_e2e::cluster::traffic::Traffic;
+use holdfast_e2e::lan::{self, Fixture, Suite};
+use holdfast_e2e::tools::{HELMS, Release, tool};
+use holdfast_statemachine::rules::NEWEST;
+use holdfast_test_support::{ROOT, eventually};
+use serde_json::Value;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Both releases call themselves this.
+const RELEASED_VERSION: &str = "0.1.0";
+const NETWORK: &str = r"--set-file 'agent.networks.00-pods\.conflist=deploy/agent/example/10-pods.conflist'";
+
+fn main() -> ExitCode {
+    lan::main_serially(vec![
+        Suite::new::<Site>("chart-first", &[case!(async the_first_release_with_ipam)]),
+        Suite::new::<Site>("chart-pod-network", &[case!(async the_first_release_in_the_pod_network)]),
+        Suite::new::<Site>("chart-last", &[case!(async the_last_release_on_local_storage_with_helm_4)]),
+    ])
+}
+
+async fn the_first_release_with_ipam(site: &Site) {
+    site.cluster.add_storage_class();
+    site.install(Release::FIRST, &format!("--set hostNetwork=true {NETWORK}"));
+    site.upgrade_and_roll_back(Release::FIRST).await;
+}
+
+async fn the_first_release_in_the_pod_network(site: &Site) {
+    site.cluster.add_storage_class();
+    site.install(Release::FIRST, "--set agent.ipam=false");
+    site.upgrade_and_roll_back(Release::FIRST).await;
+}
+
+async fn the_last_release_on_local_storage_with_helm_4(site: &mut Site) {
+    site.helm = HELMS[1];
+    site.install(Release::LAST, &format!("--set storage.local.enabled=true {NETWORK}"));
+    site.upgrade_and_roll_back(Release::LAST).await;
+
+    // These kubelets keep that release's volumes in memory.
+    let count_warnings = || site.run("holdfast status --kubernetes").matches("data is on tmpfs").count();
+    assert_eq!(count_warnings(), 3);
+    site.run(documented("Move local storage out of the kubelet"));
+    assert_eq!(count_warnings(), 2);
+    site.cluster.on(3, "test -f /var/lib/holdfast/identity").expect(0);
+}
+
+/// The first `bash` block under a heading of the page on upgrades.
+fn documented(heading: &str) -> &'static str {
+    let page = include_str!("../../../docs/operations/upgrade.md");
+    let section = page.split_once(&format!("# {heading}\n")).expect(heading).1;
+    section.split_once("```bash\n").and_then(|(_, rest)| rest.split("```").next()).expect("a block")
+}
+
+/// A cluster, and its operator's version of Helm.
+struct Site {
+    cluster: Cluster,
+    helm: &'static str,
+}
+
+impl Fixture for Site {
+    fn start(directory: PathBuf) -> Site {
+        Site { cluster: Cluster::without_nodes(directory).with_ordinary_nodes(), helm: HELMS[0] }
+    }
+}
+
+impl Site {
+    #[track_caller]
+    fn run(&self, script: &str) -> String {
+        let script = format!("helm() {{ '{}' \"$@\"; }}\n{script}", tool(self.helm).display());
+        self.cluster.shell(Path::new(ROOT), &script).expect(0).out
+    }
+
+    /// Installs a release as its own manual says, and applies the README's example.
+    fn install(&self, release: Release, values: &str) {
+        let [image, deploy] = ["holdfast.tar", "deploy"].map(|name| release.binary().with_file_name(name));
+        std::fs::copy(image, self.cluster.directory.join("images/released.tar")).expect("copies");
+        for node in NODES {
+            self.cluster.on(node, "ctr --namespace k8s.io image import /run/cluster/images/released.tar").expect(0);
+        }
+        let deploy = deploy.display();
+        if release.version == Release::FIRST.version {
+            self.run(&format!("kubectl apply --server-side -k '{deploy}/crds'"));
+        }
+        self.run(&format!(
+            "helm install holdfast '{deploy}/chart' -n holdfast --create-namespace --wait \
+                 --set agent.enabled=true,agent.egressGateway=true {values}
+             kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m
+             kubectl apply -f deploy/agent/example/db.yaml -f deploy/agent/example/egress.yaml"
+        ));
+    }
+
+    async fn upgrade_and_roll_back(&self, release: Release) {
+        let pods = self.cluster.example_ips().await;
+        for (heading, version, cluster_version) in [
+            ("Upgrade with Helm", VERSION, release.version),
+            ("Roll back", RELEASED_VERSION, release.version),
+            ("Upgrade with Helm", VERSION, release.version),
+            ("End the rollback window", VERSION, NEWEST),
+        ] {
+            let traffic = Traffic::start(&self.cluster, &pods, [10, 88, 200, 10].into());
+            self.run(documented(heading));
+            self.expect_versions(version, cluster_version).await;
+            println!("{heading}: {} datagrams, none lost", traffic.expect_no_loss());
+        }
+        self.run("kubectl scale statefulset/db --replicas=4");
+        self.cluster.running("db-3").await;
+        assert_eq!(self.cluster.example_ips().await, pods);
+    }
+
+    /// Checks the Pods, the CRDs and the cluster version. A rollback keeps the CRDs that kubectl has installed.
+    async fn expect_versions(&self, version: &str, cluster_version: u32) {
+        let pods = "kubectl -n holdfast get pods -l 'app.kubernetes.io/name in (holdfast, holdfast-agent)'";
+        let images = self.run(&format!("{pods} -o jsonpath='{{.items[*].spec.containers[0].image}}'"));
+        assert_eq!(images, vec![format!("holdfast:{version}"); 6].join(" "));
+        // Helm 3 does not wait for the last agent.
+        self.run("kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m");
+        if version == VERSION {
+            self.run("kubectl diff --server-side --field-manager=holdfast -k deploy/crds");
+        }
+        let is_window_open = version == VERSION && cluster_version < NEWEST;
+        eventually("the status shows the versions", async || {
+            let text = self.run("holdfast status --kubernetes -o json");
+            let status: Value = serde_json::from_str(&text).expect("JSON");
+            let is_right = |it: &&Value| it["version"] == version && it["rules"]["inForce"] == cluster_version;
+            let count = status["items"].as_array()?.iter().filter(is_right).count();
+            (count == 3 && text.contains("--rollback-window") == is_window_open).then_some(())
+        })
+        .await;
+    }
+}
