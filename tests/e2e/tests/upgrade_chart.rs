@@ -44,9 +44,9 @@ async fn the_last_release_on_local_storage_with_helm_4(site: &mut Site) {
     site.upgrade_and_roll_back(Release::LAST).await;
 
     // These kubelets keep that release's volumes in memory.
-    let count_warnings = || site.run("holdfast status --kubernetes").matches("data is on tmpfs").count();
+    let count_warnings = || site.shell("holdfast status --kubernetes").matches("data is on tmpfs").count();
     assert_eq!(count_warnings(), 3);
-    site.run(documented("Move local storage out of the kubelet"));
+    site.shell(documented("Move local storage out of the kubelet"));
     assert_eq!(count_warnings(), 2);
     site.cluster.on(3, "test -f /var/lib/holdfast/identity").expect(0);
 }
@@ -72,7 +72,7 @@ impl Fixture for Site {
 
 impl Site {
     #[track_caller]
-    fn run(&self, script: &str) -> String {
+    fn shell(&self, script: &str) -> String {
         let script = format!("helm() {{ '{}' \"$@\"; }}\n{script}", tool(self.helm).display());
         self.cluster.shell(Path::new(ROOT), &script).expect(0).out
     }
@@ -86,9 +86,9 @@ impl Site {
         }
         let deploy = deploy.display();
         if release.version == Release::FIRST.version {
-            self.run(&format!("kubectl apply --server-side -k '{deploy}/crds'"));
+            self.shell(&format!("kubectl apply --server-side -k '{deploy}/crds'"));
         }
-        self.run(&format!(
+        self.shell(&format!(
             "helm install holdfast '{deploy}/chart' -n holdfast --create-namespace --wait \
                  --set agent.enabled=true,agent.egressGateway=true {values}
              kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m
@@ -105,11 +105,11 @@ impl Site {
             ("End the rollback window", VERSION, NEWEST),
         ] {
             let traffic = Traffic::start(&self.cluster, &pods, [10, 88, 200, 10].into());
-            self.run(documented(heading));
+            self.shell(documented(heading));
             self.expect_versions(version, cluster_version).await;
             println!("{heading}: {} datagrams, none lost", traffic.expect_no_loss());
         }
-        self.run("kubectl scale statefulset/db --replicas=4");
+        self.shell("kubectl scale statefulset/db --replicas=4");
         self.cluster.running("db-3").await;
         assert_eq!(self.cluster.example_ips().await, pods);
     }
@@ -117,16 +117,16 @@ impl Site {
     /// Checks the Pods, the CRDs and the cluster version. A rollback keeps the CRDs that kubectl has installed.
     async fn expect_versions(&self, version: &str, cluster_version: u32) {
         let pods = "kubectl -n holdfast get pods -l 'app.kubernetes.io/name in (holdfast, holdfast-agent)'";
-        let images = self.run(&format!("{pods} -o jsonpath='{{.items[*].spec.containers[0].image}}'"));
+        let images = self.shell(&format!("{pods} -o jsonpath='{{.items[*].spec.containers[0].image}}'"));
         assert_eq!(images, vec![format!("holdfast:{version}"); 6].join(" "));
         // Helm 3 does not wait for the last agent.
-        self.run("kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m");
+        self.shell("kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m");
         if version == VERSION {
-            self.run("kubectl diff --server-side --field-manager=holdfast -k deploy/crds");
+            self.shell("kubectl diff --server-side --field-manager=holdfast -k deploy/crds");
         }
         let is_window_open = version == VERSION && cluster_version < NEWEST;
         eventually("the status shows the versions", async || {
-            let text = self.run("holdfast status --kubernetes -o json");
+            let text = self.shell("holdfast status --kubernetes -o json");
             let status: Value = serde_json::from_str(&text).expect("JSON");
             let is_right = |it: &&Value| it["version"] == version && it["rules"]["inForce"] == cluster_version;
             let count = status["items"].as_array()?.iter().filter(is_right).count();
