@@ -66,7 +66,7 @@ impl Flow {
         let deadline = Instant::now() + FIRST_ECHO;
         loop {
             // `cluster/lan` gives the router these addresses.
-            let outside = if pod.is_ipv4() { "198.51.100.1:0" } else { "[2001:db8::1]:0" };
+            let outside = if pod.is_ipv4() { "198.51.100.1:0" } else { "[2001:db8:51::1]:0" };
             let (client, server) = (bind_in_pod(cluster, pod), UdpSocket::bind(outside).expect("a free port"));
             client.connect(server.local_addr().expect("it is bound")).expect("the Pod has a route");
             client.set_nonblocking(true).and(server.set_nonblocking(true)).expect("they are sockets");
