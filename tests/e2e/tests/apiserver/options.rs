@@ -205,7 +205,7 @@ fn the_chart_makes_the_same_gateway_and_refuses_it_beside_antrea() {
     }
 }
 
-/// Whether OpenShift's SCC `nonroot-v2` admits a Pod, by the fields of its published definition.
+/// Whether the SCC `nonroot-v2` admits a Pod, by the fields of its published definition.
 fn is_admitted_by_nonroot(pod: &Value) -> bool {
     let list = |field: &str| pod[field].as_array().into_iter().flatten();
     let restricted = json!({
@@ -238,8 +238,8 @@ fn on_openshift_each_workload_gets_the_narrowest_scc_that_admits_it() {
         for pod in pods {
             let subjects = json!([{"kind": "ServiceAccount", "name": pod["serviceAccountName"], "namespace": "other"}]);
             let bindings = made.values().filter(|it| it["kind"] == "RoleBinding" && it["subjects"] == subjects);
-            let roles = bindings.map(|it| ("Role".to_owned(), it["roleRef"]["name"].as_str().expect("text").into()));
-            let rules: Vec<&Value> = roles.map(|key| &made[&key]["rules"][0]).collect();
+            let keys = bindings.map(|it| ("Role".to_owned(), it["roleRef"]["name"].as_str().expect("text").into()));
+            let rules: Vec<&Value> = keys.map(|key| &made[&key]["rules"][0]).collect();
             let expected = json!({
                 "apiGroups": ["security.openshift.io"], "resources": ["securitycontextconstraints"], "verbs": ["use"],
                 "resourceNames": [if is_admitted_by_nonroot(pod) { "nonroot-v2" } else { "privileged" }],
