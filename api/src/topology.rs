@@ -36,7 +36,8 @@ pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
 /// The parts that an agent has received, from any leader.
 #[derive(Debug, Default)]
 pub struct Parts {
-    parts: Vec<v1::TopologyPart>,
+    /// Each with its digest, and encoded, which takes a fifth of the memory.
+    parts: Vec<(u64, Vec<u8>)>,
     /// Whether the last whole topology was made of exactly these.
     are_joined: bool,
 }
@@ -44,7 +45,7 @@ pub struct Parts {
 impl Parts {
     /// For `NodeReport.topology_digests`.
     pub fn digests(&self) -> Vec<u64> {
-        self.parts.iter().map(|part| part.digest).collect()
+        self.parts.iter().map(|(digest, _)| *digest).collect()
     }
 
     /// Takes the parts out of an order. Sets its `topology` instead, if they complete a new one.
@@ -55,11 +56,11 @@ impl Parts {
         for part in std::mem::take(&mut order.topology_parts) {
             self.parts.resize_with(PARTS, Default::default);
             if let Some(slot) = self.parts.get_mut(part.index as usize) {
-                (*slot, self.are_joined) = (part, false);
+                (*slot, self.are_joined) = ((part.digest, part.topology.unwrap_or_default().encode_to_vec()), false);
             }
         }
         if std::mem::take(&mut order.topology_complete) && !std::mem::replace(&mut self.are_joined, true) {
-            let mut parts = self.parts.iter().map(|part| part.topology.clone().unwrap_or_default());
+            let mut parts = self.parts.iter().map(|(_, bytes)| v1::Topology::decode(&**bytes).unwrap_or_default());
             let mut whole = parts.next().unwrap_or_default();
             for mut part in parts {
                 whole.nodes.append(&mut part.nodes);

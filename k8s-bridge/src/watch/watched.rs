@@ -179,6 +179,10 @@ fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
         metadata.labels.clear();
     }
     metadata.annotations.retain(|key, _| annotations::is_read(key) || [NETWORKS, NETWORK_STATUS].contains(&&**key));
+    if metadata.annotations.is_empty() {
+        // Unlike `retain`, this frees the map's last node.
+        metadata.annotations.clear();
+    }
 }
 
 fn keep_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), String> {
