@@ -7,7 +7,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, Local
 
 use super::{INET, KNOWN, NEW, ORIGINAL, SELECTED, SYN, TCP_FLAGS, both};
 use crate::egress::plan::Plan;
-use crate::netlink::conntrack::TCP;
+use crate::netlink::conntrack::{TCP, UDP};
 use crate::netlink::ip::Family;
 use crate::netlink::nft::Field::{self, Destination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
@@ -49,8 +49,10 @@ impl Plan<'_> {
         let foreign = both(|rule| self.vxlan(rule).outside(Source, "nodes").goto("stray"));
         // Nothing opens a connection to the Node through the tunnel. Here that takes no route lookup.
         let to_node = Rule::any().iifname(tunnel::NAME).is(Field::Direction, ORIGINAL).goto("stray");
-        table.chain("tunnel-input", Some(Hook::Filter(LocalIn, 0)), foreign.into_iter().chain([to_node]));
-        table.chain("tunnel-forward", Some(Hook::Filter(Forward, 0)), [self.vxlan(Rule::any()).goto("stray")]);
+        let input = foreign.into_iter().chain([to_node]).chain(self.restore_mark());
+        table.chain("input", Some(Hook::Filter(LocalIn, -400)), input);
+        let forward = [self.vxlan(Rule::any()).goto("stray")].into_iter().chain(self.restore_mark());
+        table.chain("forward", Some(Hook::Filter(Forward, -400)), forward);
 
         // The Node routes a bridged Pod's packets back onto the link that they came from, and would send ICMP redirects
         // to both ends.
@@ -62,7 +64,8 @@ impl Plan<'_> {
         // Conntrack would take a tickle for a new connection, and NAT would give it another port.
         let is_tickle = |rule: Rule| rule.l4proto(TCP).is(Field::Transport(4, 8), [0; 8]);
         let tickles = [SELECTED, RESETTING].map(|set| both(|rule| is_tickle(rule).within(Destination, set).notrack()));
-        let rules = redirects.chain(tickles.concat());
+        // UDP, and so the tunnel, needs none of these.
+        let rules = [Rule::any().l4proto(UDP).accept()].into_iter().chain(redirects).chain(tickles.concat());
         table.chain("raw-output", Some(Hook::Filter(LocalOut, -300)), rules);
     }
 }

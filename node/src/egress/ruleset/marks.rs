@@ -7,12 +7,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn};
-
 use super::{ORIGINAL, REPLY};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::Plan;
-use crate::netlink::nft::{Field, Hook, Rule, Table};
+use crate::netlink::nft::{Field, Rule, Table};
 
 const SAVED: &str = "saved-marks";
 const LIFETIME: Option<Duration> = Some(Duration::from_secs(1));
@@ -39,9 +37,6 @@ impl Plan<'_> {
         let neutral = Rule::any().set_mark(mask, self.options.mark(RouteClass::DIRECT));
         table.chain("neutralise", None, [Rule::any().jump("save-mark"), neutral]);
 
-        for (name, hook) in [("restore-forward", Forward), ("restore-input", LocalIn)] {
-            table.chain(name, Some(Hook::Filter(hook, -400)), self.reserved().map(|rule| rule.goto("restore-mark")));
-        }
         let any = for_bit(ANY, |rule, key| rule.within(key, SAVED).goto("restore-bits"));
         table.chain("restore-mark", None, [Rule::any().set_mark(mask, 0)].into_iter().chain(any));
         let restore = |bit| for_bit(bit, |rule, key| rule.within(key, SAVED).set_mark(1 << bit, 1 << bit));
@@ -51,6 +46,11 @@ impl Plan<'_> {
     /// Rules that keep another program's mark from matching the agent's routing rules.
     pub(super) fn neutralise(&self) -> impl Iterator<Item = Rule> {
         self.reserved().map(|rule| rule.jump("neutralise"))
+    }
+
+    /// The last rules of the first chain after routing.
+    pub(super) fn restore_mark(&self) -> impl Iterator<Item = Rule> {
+        self.reserved().map(|rule| rule.goto("restore-mark"))
     }
 
     /// Rules that make a packet take a route class. They come after [`Plan::neutralise`].

@@ -51,7 +51,8 @@ pub type Claimed = BTreeMap<IpAddr, Ranges<bool>>;
 const NEW: [u8; 4] = 0b1000u32.to_ne_bytes();
 const KNOWN: [u8; 4] = 0b110u32.to_ne_bytes();
 const UNTRACKED: [u8; 4] = 0b100_0001u32.to_ne_bytes();
-/// The bit of `ct status` for DNAT.
+/// Bits of `ct status`.
+const SNAT: [u8; 4] = 0x10u32.to_ne_bytes();
 const DNAT: [u8; 4] = 0x20u32.to_ne_bytes();
 /// Values of `ct direction`.
 const ORIGINAL: [u8; 1] = [0];

@@ -3,7 +3,7 @@
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
-use super::{DNAT, NEW, REPLY, SELECTED, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
+use super::{DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::conntrack::TCP;
@@ -39,6 +39,8 @@ impl Plan<'_> {
         rules.push(Rule::any().iifname(tunnel::NAME).goto("from-tunnel"));
         rules.push(Rule::any().is(Field::Direction, REPLY).goto("replies"));
         rules.extend(self.exempt());
+        // A connection with SNAT was forwarded, so its packets are spared the route lookup.
+        rules.extend(both(|rule| rule.has_any_of(Field::Status, SNAT).vmap(Source, "pods")));
         rules.push(Rule::any().has_bits(Field::DestinationType, !1, RTN_LOCAL).accept());
         rules.extend(both(|rule| rule.vmap(Source, "pods")));
         rules.extend(self.passing_through());
