@@ -1,9 +1,8 @@
-//! Egress failover with a lease of 1 s: power cuts, drains, and false failovers under CPU load.
+//! Egress failover: power cuts with the default lease and with one of 1 s, drains, and false failovers under CPU load.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use holdfast_e2e::busy_loop::BusyLoop;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
@@ -13,41 +12,54 @@ use holdfast_e2e::lab::route::Route;
 const LEASE: Duration = Duration::from_secs(1);
 /// The pause between two datagrams, and so the resolution of a gap.
 const PAUSE: Duration = Duration::from_millis(2);
-/// So many of the observer's rounds last a little longer than the time between two heartbeats.
-const HEARTBEAT_ROUNDS: u64 = 34;
+/// So many of the observer's rounds last a little longer than the longest time between two heartbeats.
+const HEARTBEAT_ROUNDS: u64 = 102;
 const BUSY_LOOPS: usize = 2;
 
 /// Returns the rows of the table, each a case and its result. The lab must have no Egress.
 pub fn run(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
-    let (cuts, drains, seconds) = if is_quick { (3, 2, 5) } else { (60, 20, 600) };
-    lab.replicas.set_options(&["--egress-lease=1s"]);
-    lab.expect_sessions();
+    let (cuts, drains) = if is_quick { (3, 2) } else { (60, 20) };
     lab.main_egress_on(1);
-    // The witnesses of the default lease retire meanwhile.
-    lab.observer.watch_for(4 * LEASE);
-    let mut repeat = |count: usize, fault: fn(&mut Lab, u8) -> Duration| {
-        percentiles(NODES.into_iter().cycle().take(count).map(|node| fault(lab, node)).collect())
-    };
-    let [median, high] = repeat(cuts, power_cut).map(|it| it.div_duration_f64(LEASE));
-    let [drain_median, drain_high] = repeat(drains, drain);
-    let (failovers, lapses) = watch(lab, Duration::from_secs(seconds));
+    let [default_median, default_high] = measure_gaps(lab, drains, power_cut);
+    shorten_lease(lab);
+    let [median, high] = measure_gaps(lab, cuts, power_cut).map(|it| it.div_duration_f64(LEASE));
+    let [drain_median, drain_high] = measure_gaps(lab, drains, drain);
     vec![
         (
-            format!("A Node's power cut with a lease of 1 s, until packets leave by the next Node ({cuts} cuts)"),
+            format!("A Node's power cut with the default lease, until packets leave by the next Node ({drains} cuts)"),
+            format!("p50 {default_median:.2?}, p99 {default_high:.2?}"),
+        ),
+        (
+            format!("The same with a lease of 1 s ({cuts} cuts)"),
             format!("p50 {median:.2} leases, p99 {high:.2} leases"),
         ),
         (
             format!("A drain: the gap until packets leave by the next Node ({drains} drains)"),
             format!("p50 {drain_median:.0?}, p99 {drain_high:.0?}"),
         ),
-        (
-            format!("A lease of 1 s for {seconds} s, beside {BUSY_LOOPS} busy loops"),
-            format!("{failovers} false failovers, {lapses} expired leases"),
-        ),
     ]
 }
 
-fn percentiles(mut times: Vec<Duration>) -> [Duration; 2] {
+/// The same for false failovers.
+pub fn run_under_load(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
+    let seconds = if is_quick { 5 } else { 600 };
+    lab.main_egress_on(1);
+    shorten_lease(lab);
+    let (failovers, lapses) = watch(lab, Duration::from_secs(seconds));
+    let case = format!("A lease of 1 s for {seconds} s, beside {BUSY_LOOPS} busy loops");
+    vec![(case, format!("{failovers} false failovers, {lapses} expired leases"))]
+}
+
+fn shorten_lease(lab: &mut Lab) {
+    lab.replicas.set_options(&["--egress-lease=1s"]);
+    lab.expect_sessions();
+    // The witnesses of the default lease retire meanwhile.
+    lab.observer.watch_for(4 * LEASE);
+}
+
+/// Returns the p50 and the p99.
+fn measure_gaps(lab: &mut Lab, count: usize, fault: fn(&mut Lab, u8) -> Duration) -> [Duration; 2] {
+    let mut times: Vec<_> = NODES.into_iter().cycle().take(count).map(|node| fault(lab, node)).collect();
     times.sort_unstable();
     [50, 99].map(|percent: usize| times[(times.len() * percent).div_ceil(100) - 1])
 }
@@ -81,28 +93,6 @@ fn drain(lab: &mut Lab, node: u8) -> Duration {
     let gap = lab.observer.expect_gap(node, began);
     lab.replicas.holdfast(&format!("undrain node{node}"));
     gap
-}
-
-/// Keeps a core busy, at the priority of the lab's replicas and agents, until it is dropped.
-struct BusyLoop(Arc<AtomicBool>);
-
-impl BusyLoop {
-    fn start() -> BusyLoop {
-        let is_done = Arc::new(AtomicBool::new(false));
-        let shared = is_done.clone();
-        std::thread::spawn(move || {
-            while !shared.load(Ordering::Relaxed) {
-                std::hint::spin_loop();
-            }
-        });
-        BusyLoop(is_done)
-    }
-}
-
-impl Drop for BusyLoop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Returns how often the placements changed, and how many leases expired, while nothing failed.

@@ -1,4 +1,5 @@
 //! TCP throughput and new connections a second through the agents' tunnel, beside a bare VXLAN link with one SNAT rule.
+//! The same for a Pod that no Egress selects, beside one on a Node without an agent.
 //!
 //! The two take short turns, so that the machine's other load affects both alike. The reference has Nodes of its own on
 //! the same LAN, because on the agents' Nodes it would pass their rules too. Links are veths, so CPU is the only limit.
@@ -32,18 +33,20 @@ type Client = (Host, IpAddr);
 type Turn = fn(Client, &[TcpListener]) -> f64;
 
 pub fn run(lab: &mut Lab, quick: bool) -> Vec<(String, String)> {
-    let (egresses, turns) = if quick { (50, 5) } else { (5000, 75) };
+    let (egresses, turns) = if quick { (50, 25) } else { (5000, 75) };
     Host::Router.shell(&format!("'{ROOT}/benches/gateway/bare'"));
     for node in [1, 2, 6, 7] {
         // Closed connections must not fill the conntrack table.
         lab.set_sysctl(Host::Node(node), "netfilter/nf_conntrack_tcp_timeout_close", 1);
     }
     lab.main_egress_on(1);
-    let mut rows = compare("1 Egress", turns);
+    let unselected = [(Host::Pod(2, 'b'), ip("10.88.2.1")), (Host::Pod(6, 'b'), ip("10.88.6.1"))];
+    let mut rows = compare("of a Pod that no Egress selects ÷ the same without an agent", unselected, turns);
+    rows.extend(compare_tunnels("1 Egress", turns));
     add_egresses(lab, egresses - 1);
-    rows.extend(compare(&format!("{egresses} Egresses"), turns));
+    rows.extend(compare_tunnels(&format!("{egresses} Egresses"), turns));
     add_destinations(lab);
-    rows.extend(compare(&format!("{egresses} Egresses, and 100 destinations for the Pod"), turns));
+    rows.extend(compare_tunnels(&format!("{egresses} Egresses, and 100 destinations for the Pod"), turns));
     rows
 }
 
@@ -76,8 +79,12 @@ fn expect_in_kernel(search: &str) {
     until(search, || Host::Node(2).shell(&format!("{search} || true")), |found| !found.is_empty());
 }
 
-fn compare(case: &str, turns: usize) -> Vec<(String, String)> {
+fn compare_tunnels(case: &str, turns: usize) -> Vec<(String, String)> {
     let clients = [(POD, MAIN[V4]), (BARE_POD, ip("10.88.7.2"))];
+    compare(&format!("through the tunnel ÷ a bare VXLAN link with one SNAT rule, {case}"), clients, turns)
+}
+
+fn compare(case: &str, clients: [Client; 2], turns: usize) -> Vec<(String, String)> {
     for (pod, source) in clients {
         Route::new(pod, SERVER, V4).expect_source(source);
     }
@@ -89,10 +96,7 @@ fn compare(case: &str, turns: usize) -> Vec<(String, String)> {
         let rates: Vec<_> = (0..turns).map(|_| clients.map(|client| turn(client, &listeners))).collect();
         let [ours, bare] = [0, 1].map(|at| median(rates.iter().map(|it| it[at])));
         let ratio = median(rates.iter().map(|it| it[0] / it[1]));
-        (
-            format!("{what} through the tunnel ÷ a bare VXLAN link with one SNAT rule, {case}"),
-            format!("{ratio:.2} ({ours:.digits$} and {bare:.digits$} {unit})"),
-        )
+        (format!("{what} {case}"), format!("{ratio:.2} ({ours:.digits$} and {bare:.digits$} {unit})"))
     });
     rows.into()
 }

@@ -12,6 +12,7 @@
 
 #![allow(missing_docs, reason = "only tests use this crate")]
 
+pub mod busy_loop;
 pub mod clock;
 pub mod cluster;
 pub mod control_plane;
