@@ -1,15 +1,20 @@
-//! The HTTP/2 server of the gRPC port. With TLS, agents' connections are served on a separate runtime.
+//! The HTTP/2 server of the gRPC port. With TLS, agents are served on runtimes of their own.
 
 use std::convert::Infallible;
 use std::num::NonZero;
 use std::time::Duration;
 
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
 use futures::StreamExt;
 use holdfast_api::connection::WINDOW_BYTES;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Status;
 use tonic::service::Routes;
 use tonic::transport::{Error, Server};
 
@@ -36,6 +41,40 @@ pub enum ServeError {
     Threads(#[from] std::io::Error),
 }
 
+/// Leases travel on the agents' connections, whose threads therefore do no other work. Thousands of agents may connect
+/// at once, and a call may wait for the ledger's lock.
+struct AgentThreads {
+    connections: Threads,
+    handshakes: Threads,
+    calls: Threads,
+}
+
+impl AgentThreads {
+    fn start() -> std::io::Result<AgentThreads> {
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Ok(AgentThreads {
+            connections: Threads::start("agents", cores)?,
+            handshakes: Threads::start("handshakes", cores.div_ceil(2))?,
+            calls: Threads::start("calls", cores.div_ceil(2))?,
+        })
+    }
+
+    async fn serve(&self, routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
+        let routes = routes.into_axum_router().layer(from_fn_with_state(self.calls.handle().clone(), move_call));
+        self.connections.run(answer(routes.into(), connections)).await
+    }
+}
+
+/// Handles every call but a gateway session on this runtime.
+async fn move_call(State(runtime): State<Handle>, request: Request, next: Next) -> Response {
+    if request.uri().path() == "/holdfast.v1.Gateway/Session" {
+        return next.run(request).await;
+    }
+    let mut call = JoinSet::new();
+    call.spawn_on(next.run(request), &runtime);
+    call.join_next().await.and_then(Result::ok).unwrap_or_else(|| Status::internal("the call has failed").into_http())
+}
+
 /// Runs until `stop` has resolved and all connections have ended.
 pub(super) async fn serve(
     routes: Routes,
@@ -43,9 +82,8 @@ pub(super) async fn serve(
     security: Option<Security>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let threads = security.as_ref().map(|_| Threads::start("agents", cores)).transpose()?;
-    let runtime = threads.as_ref().map_or_else(Handle::current, |it| it.handle().clone());
+    let threads = security.as_ref().map(|_| AgentThreads::start()).transpose()?;
+    let runtime = threads.as_ref().map_or_else(Handle::current, |it| it.handshakes.handle().clone());
     // The listener bounds the number of connections.
     let ((agents, of_agents), (others, of_others)) = (unbounded_channel(), unbounded_channel());
     let sort = move |connection: Connection| {
@@ -56,9 +94,9 @@ pub(super) async fn serve(
         incoming(listener, security, runtime, stop).for_each(sort).await;
         Ok(())
     };
-    let for_agents = answer(routes.clone(), of_agents);
-    let for_agents = async { if let Some(threads) = &threads { threads.run(for_agents).await } else { Ok(()) } };
-    Ok(tokio::try_join!(accepting, Box::pin(answer(routes, of_others)), Box::pin(for_agents)).map(drop)?)
+    let for_agents =
+        async { if let Some(threads) = &threads { threads.serve(routes.clone(), of_agents).await } else { Ok(()) } };
+    Ok(tokio::try_join!(accepting, Box::pin(answer(routes.clone(), of_others)), Box::pin(for_agents)).map(drop)?)
 }
 
 async fn answer(routes: Routes, connections: UnboundedReceiver<Connection>) -> Result<(), Error> {
