@@ -1,14 +1,20 @@
-//! Egress gateway computations that the leader and the agents share: source port blocks and witness keys.
+//! Egress gateway computations that the leader and the agents share: port blocks, route digests and witness keys.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use prost::Message;
 use ring::hmac;
 
 use crate::v1;
 
 /// The source ports are split into at most 2^10 blocks.
 pub const PORT_DEPTH_MAX: u32 = 10;
+
+/// The value of a route in `RouteDigests`.
+pub fn digest_route(route: &v1::PodRoute) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(&route.encode_to_vec())
+}
 
 /// The source ports that a Pod may use.
 #[derive(Clone, Debug, PartialEq, Eq)]

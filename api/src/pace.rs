@@ -38,10 +38,15 @@ impl Pace {
 
     /// Takes note of an order.
     pub fn hear(&mut self, order: &v1::NodeOrder, now: Instant) {
+        self.record_order(order, now, rand::random());
+    }
+
+    /// The same with the caller's random number from 0 to 1.
+    pub fn record_order(&mut self, order: &v1::NodeOrder, now: Instant, jitter: f64) {
         self.heard = now;
         if order.lease != 0 {
             self.has_grant = true;
-            self.idle_until = (order.idle_ms != 0).then(|| now + jittered(order.idle_ms));
+            self.idle_until = (order.idle_ms != 0).then(|| now + jittered(order.idle_ms, jitter));
         }
     }
 
@@ -66,14 +71,14 @@ pub fn reconnect_pause(is_idle: bool) -> Duration {
     if is_idle { RECONNECT + RECONNECT_IDLE.mul_f64(rand::random()) } else { RECONNECT }
 }
 
-/// The pause after a call of `Agent.Heartbeat` that was answered with this `pause_ms`, or with 0 after a failure.
+/// The pause after a call of `Agent.Heartbeat` that was answered with this `pause_ms`, or with 0 if none was.
 pub fn ipam_pause(pause_ms: u32) -> Duration {
-    jittered(pause_ms).max(IPAM_HEARTBEAT)
+    jittered(pause_ms, rand::random()).max(IPAM_HEARTBEAT)
 }
 
 /// Up to a fifth less, so that agents that began together drift apart.
-fn jittered(millis: u32) -> Duration {
-    Duration::from_millis(millis.into()).mul_f64(1.0 - rand::random::<f64>() / 5.0)
+fn jittered(millis: u32, jitter: f64) -> Duration {
+    Duration::from_millis(millis.into()).mul_f64(1.0 - jitter / 5.0)
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! An in-memory Kubernetes API on loopback: paged lists, watches, and writes with optimistic concurrency.
 //!
-//! Collections are told apart by their plural alone, and selectors are ignored. The Pods never change, so they are not
-//! stored.
+//! Collections are told apart by their plural alone, and selectors are ignored. Pods are generated for each list, and
+//! not stored.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -29,6 +29,8 @@ use crate::tokens::ISSUER;
 
 /// How often a kubelet writes the status of a Node on which nothing changes.
 const NODE_STATUS: Duration = Duration::from_mins(5);
+/// How often each Node replaces its last Pod. With 5,000 Nodes, that is the churn of Kubernetes' own scalability tests.
+const POD_LIFETIME: Duration = Duration::from_secs(500);
 
 /// It stops when it is dropped.
 pub struct ApiServer {
@@ -70,6 +72,7 @@ impl ApiServer {
         shape.objects().for_each(|(plural, object)| drop(store.with(plural, |it| it.put(object))));
         runtime.spawn(async move { axum::serve(listener, routes).await });
         runtime.spawn(report_nodes(store.clone()));
+        runtime.spawn(replace_pods(store.clone()));
         Ok(ApiServer { store, address, _runtime: runtime })
     }
 
@@ -98,8 +101,32 @@ async fn report_nodes(store: Arc<Store>) {
     }
 }
 
+async fn replace_pods(store: Arc<Store>) {
+    let (shape, mut ticks) = (store.shape, tokio::time::interval(POD_LIFETIME / store.shape.nodes));
+    for replaced in 0.. {
+        ticks.tick().await;
+        let (number, generation) = (first_replaced_pod(shape) + replaced % shape.nodes, replaced / shape.nodes);
+        store.with("pods", |it| {
+            for (kind, generation) in [("DELETED", generation), ("ADDED", generation + 1)] {
+                it.send_event(kind, &shape.pod(number, generation, it.version() + 1).replace('\n', ""));
+            }
+        });
+    }
+}
+
+fn first_replaced_pod(shape: Shape) -> u32 {
+    shape.nodes * (PODS_PER_NODE - 1)
+}
+
+/// A Pod as [`replace_pods`] has left it at a version of the collection.
+fn pod_at(shape: Shape, number: u32, version: usize) -> String {
+    let replaced = u32::try_from(version / 2).expect("a run is minutes long");
+    let turn = number.checked_sub(first_replaced_pod(shape));
+    shape.pod(number, turn.map_or(0, |turn| replaced.saturating_sub(turn).div_ceil(shape.nodes)), 1)
+}
+
 impl Store {
-    /// When an object of a collection was last written.
+    /// When an object of a collection was last written. The counts of Pods never rest, and are ignored.
     pub fn written(&self, plural: &str) -> Instant {
         self.with(plural, |it| it.written)
     }
@@ -121,7 +148,11 @@ impl Store {
         let (from, version) = token.unwrap_or_else(|| (0, self.with(plural, |it| it.version())));
         let limit = parameters.limit.unwrap_or(usize::MAX);
         let items: Vec<String> = if plural == "pods" {
-            (0..self.shape.nodes * PODS_PER_NODE).skip(from).take(limit).map(|number| self.shape.pod(number)).collect()
+            (0..self.shape.nodes * PODS_PER_NODE)
+                .skip(from)
+                .take(limit)
+                .map(|it| pod_at(self.shape, it, version))
+                .collect()
         } else {
             self.with(plural, |it| it.objects.values().skip(from).take(limit).map(Value::to_string).collect())
         };
@@ -150,6 +181,11 @@ impl Collection {
         self.events.borrow().len() + 1
     }
 
+    fn send_event(&self, kind: &str, object: &str) {
+        let event = format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n");
+        self.events.send_modify(|events| events.push(event.into()));
+    }
+
     /// Stores an object with the metadata that the API server maintains, and returns it.
     fn put(&mut self, mut object: Value) -> Value {
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -166,10 +202,12 @@ impl Collection {
         metadata["generation"] = generation.into();
         metadata["resourceVersion"] = version.to_string().into();
         let kind = if before.is_null() { "ADDED" } else { "MODIFIED" };
-        let event = format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n");
-        self.events.send_modify(|events| events.push(event.into()));
-        self.objects.insert(name, object.clone());
-        self.written = Instant::now();
+        self.send_event(kind, &object.to_string());
+        let essence =
+            |it: &Value| [&it["spec"], &it["status"]["conditions"], &it["status"]["egressNode"]].map(Value::clone);
+        if self.objects.insert(name, object.clone()).is_none_or(|before| essence(&before) != essence(&object)) {
+            self.written = Instant::now();
+        }
         object
     }
 

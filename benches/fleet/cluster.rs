@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use holdfast_e2e::busy_loop::BusyLoop;
 use holdfast_test_support::free_addresses;
 
 use crate::agents::Agents;
@@ -91,7 +92,9 @@ impl Cluster {
         let mut endpoints = free_addresses(3 + plan.processes as usize);
         let (tunnels, issuer) = (endpoints.split_off(3), Issuer::new()?);
         let api = ApiServer::start(shape, issuer.key_set())?;
-        let replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig(&directory)?, &plan.options)?;
+        let mut replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig(&directory)?, &plan.options)?;
+        // So the gateways join first, and become the witnesses. Other agents share their thread with a thousand.
+        replicas.wait_until("the import ends", plan.patience, Replicas::has_imported)?;
         let certificates = replicas.certificates.clone();
         let Shape { nodes, gateways } = shape;
         let first = Share { number: 0, nodes, gateways, endpoints, tunnels, certificates, key: issuer.pkcs8 };
@@ -100,13 +103,14 @@ impl Cluster {
         cluster.say(&format!("replicas: {}; agents: {}", cluster.replicas.pids(), cluster.agents.pids()));
 
         cluster.until("all agents know their Pods", SystemTime::UNIX_EPOCH, |all| all.listed == all.running)?;
+        cluster.until("all CNI ADDs are recorded", SystemTime::UNIX_EPOCH, |all| all.attached == all.running)?;
         // Earlier Egresses would stay on the gateways whose agents came first.
         (0..shape.nodes).for_each(|number| cluster.api.put(objects::EGRESSES, objects::egress(number)));
         cluster.settle()?;
         Ok(cluster)
     }
 
-    /// Watches the cluster while only the kubelets report.
+    /// Watches the cluster while Pods are replaced and the kubelets report.
     pub fn rest(&mut self, length: Duration) -> Result<Rest> {
         let leader = self.replicas.leader()?;
         self.say(&format!("at rest for {length:?}; the leader has PID {}", self.replicas.pid(leader)));
@@ -152,9 +156,10 @@ impl Cluster {
         Ok(took.get(took.len() / 2).copied())
     }
 
-    /// Kills the leader, and watches until the next one has listed the cluster and come to rest.
-    pub fn kill_leader(&mut self) -> Result<Failover> {
+    /// Kills the leader, and watches until the next one has listed the cluster and come to rest. Then restarts it.
+    pub fn kill_leader(&mut self, busy_loops: usize) -> Result<Failover> {
         let (leader, before) = (self.replicas.leader()?, self.harm()?);
+        let _busy: Vec<_> = (0..busy_loops).map(|_| BusyLoop::start()).collect();
         let killed = SystemTime::now();
         self.replicas.kill(leader)?;
         self.say("killed the leader");
@@ -163,6 +168,10 @@ impl Cluster {
         self.settle()?;
         // An agent that has lost its session again meanwhile was not back before.
         let back = self.summary()?.last_joined.context("no agent has a session")?.duration_since(killed)?;
+        self.replicas.restart_killed()?;
+        let is_connected = |it: &Replicas| Ok(it.count_open_files(leader)? >= self.plan.shape.nodes as usize);
+        self.replicas.wait_until("the agents connect to the restarted replica", self.plan.patience, is_connected)?;
+        self.settle()?;
         Ok(Failover { back, harm: self.harm()?.since(before) })
     }
 

@@ -25,13 +25,19 @@ use tokio::net::TcpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, LocalSet};
 
-use crate::objects::{PODS_PER_NODE, node_name, node_number};
+use crate::objects::{ATTACHMENTS_PER_NODE, PODS_PER_NODE, Shape, node_name, node_number};
 use crate::tokens::Issuer;
 
 /// The variable that makes this program such a process. It has a [`Share`] in JSON.
 pub const SHARE: &str = "HOLDFAST_BENCH_SHARE";
 /// The time between the starts of two agents. Each has to decode the whole topology.
-const ROLLOUT: Duration = Duration::from_millis(8);
+const ROLLOUT: Duration = Duration::from_millis(12);
+pub const GATEWAY_PROCESSES: u32 = 10;
+const ADDRESSES_PER_NODE: usize = (PODS_PER_NODE + ATTACHMENTS_PER_NODE) as usize;
+/// The first so many gateways get their probes as datagrams. Those of all would take more than one machine has.
+const PROBED_GATEWAYS: u32 = 2;
+/// A simulated agent probes every 10 s. With so many copies, a gateway gets as many as from real ones.
+const PROBE_COPIES: usize = 10;
 
 /// What one process runs: see [`Share::process_of`].
 #[derive(Clone, Deserialize, Serialize)]
@@ -49,10 +55,10 @@ pub struct Share {
 }
 
 impl Share {
-    /// The gateway Nodes have the first process to themselves. On real machines, too, their heartbeats do not queue
-    /// behind the work of idle agents.
+    /// The gateway Nodes have the first processes to themselves, because a real agent has a thread for its lease.
     fn process_of(&self, node: u32) -> usize {
-        if node < self.gateways { 0 } else { 1 + node as usize % (self.tunnels.len() - 1) }
+        let (first, number) = (self.gateways.min(GATEWAY_PROCESSES) as usize, node as usize);
+        if node < self.gateways { number % first } else { first + number % (self.tunnels.len() - first) }
     }
 }
 
@@ -72,6 +78,8 @@ pub struct Summary {
     /// The agents whose Pods all have a route to a Node that has power and hosts their IP.
     pub routed: u32,
     pub hosted: u32,
+    /// The agents whose CNI ADDs are all recorded.
+    pub attached: u32,
     /// The most IPs on one Node, and that Node.
     pub busiest: (u32, u32),
     pub sessions: u64,
@@ -90,8 +98,9 @@ impl Summary {
             running: 1,
             joined: (seen.joined >= Some(since)).into(),
             listed: (seen.listed >= Some(since)).into(),
-            routed: (seen.routed == PODS_PER_NODE as usize && seen.egress_nodes.is_disjoint(off)).into(),
+            routed: (seen.routed == ADDRESSES_PER_NODE && seen.egress_nodes.is_disjoint(off)).into(),
             hosted,
+            attached: (seen.attached == ATTACHMENTS_PER_NODE as usize).into(),
             busiest: (hosted, node),
             sessions: seen.sessions,
             lapses: seen.lapses(),
@@ -107,6 +116,7 @@ impl Summary {
         self.joined += other.joined;
         self.listed += other.listed;
         self.routed += other.routed;
+        self.attached += other.attached;
         self.hosted += other.hosted;
         self.busiest = self.busiest.max(other.busiest);
         self.sessions += other.sessions;
@@ -120,8 +130,8 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { running, joined, listed, routed, hosted, sessions, .. } = self;
-        write!(f, "of {running} agents, {joined} joined, {listed} listed, {routed} routed; ")?;
+        let Summary { running, joined, listed, attached, routed, hosted, sessions, .. } = self;
+        write!(f, "of {running} agents, {joined} joined, {listed} listed, {attached} attached, {routed} routed; ")?;
         write!(f, "{hosted} IPs hosted; {sessions} sessions so far")?;
         self.refusal.iter().try_for_each(|why| write!(f, "; one says: {why}"))
     }
@@ -141,16 +151,16 @@ impl Tunnel {
         self.off.lock().expect("nobody has panicked")
     }
 
-    /// The witnesses' messages travel to their agent. A probe is answered on the spot if the other Node has power,
-    /// because the probes of 5,000 Nodes would take more than this machine has.
+    /// A message to a Node with power travels to its agent, but most probes are answered on the spot.
     fn send(&self, own_inbox: &mpsc::UnboundedSender<PeerMessage>, to: &str, message: &PeerMessage) {
-        if self.off().contains(to) {
-            return;
+        let Some(node) = node_number(to).filter(|_| !self.off().contains(to)) else { return };
+        let is_probe = message.kind() == Kind::Probe;
+        if is_probe && node >= PROBED_GATEWAYS {
+            let echo = PeerMessage { kind: Kind::Echo.into(), node: to.to_owned(), ..PeerMessage::default() };
+            return drop(own_inbox.send(echo));
         }
-        if message.kind() == Kind::Probe {
-            drop(own_inbox.send(PeerMessage { kind: Kind::Echo.into(), node: to.to_owned(), ..message.clone() }));
-        } else if let Some(node) = node_number(to) {
-            let datagram = [node.to_be_bytes().to_vec(), message.encode_to_vec()].concat();
+        let datagram = [node.to_be_bytes().to_vec(), message.encode_to_vec()].concat();
+        for _ in 0..if is_probe { PROBE_COPIES } else { 1 } {
             drop(self.socket.send_to(&datagram, self.processes[self.share.process_of(node)]));
         }
     }
@@ -178,6 +188,8 @@ pub fn run(share: &Share) -> Result<()> {
 async fn serve(share: &Share, directory: &Path) -> Result<()> {
     let processes = share.tunnels.iter().map(|address| address.parse()).collect::<Result<Vec<SocketAddr>, _>>()?;
     let socket = UdpSocket::bind(processes[share.number])?;
+    // One socket stands for those of many Nodes.
+    rustix::net::sockopt::set_socket_recv_buffer_size(&socket, 4 << 20)?;
     socket.set_nonblocking(true)?;
     let incoming = tokio::net::UdpSocket::from_std(socket.try_clone()?)?;
     let tunnel = Arc::new(Tunnel { socket, share: share.clone(), processes, off: Mutex::default() });
@@ -200,6 +212,7 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
             run_dir,
             send: Box::new(move |to: &str, message: &PeerMessage| tunnel.send(&own_inbox, to, message)),
             received,
+            adds: Shape { nodes: share.nodes, gateways: share.gateways }.cni_adds(node),
             observed: handle.observed.clone(),
         };
         agents.spawn_local(run_while_powered(node, machine, handle.power.subscribe()));

@@ -3,8 +3,9 @@
 //! `cargo xtask bench fleet --nodes 5000 --seconds 60 --alone`
 //!
 //! Three replicas run with TLS and the Egress gateway against an in-memory Kubernetes API. Each Node has 30 Pods and a
-//! simulated agent, and each Egress selects 30 Pods on different Nodes. The references are clusters of the same shape
-//! with a tenth of the Nodes, and with four. The logs of the last run are in `target/tmp/fleet`.
+//! simulated agent, and each Egress selects 30 Pods on different Nodes. A tenth of the Pods use `holdfast-ipam`, and
+//! Pods are replaced all the time. The references are clusters of the same shape with a tenth of the Nodes, and with
+//! four. The logs of the last run are in `target/tmp/fleet`.
 
 mod agents;
 mod api_server;
@@ -53,7 +54,7 @@ struct Options {
     /// How many gateway Node failures to measure
     #[arg(long, default_value = "5", default_value_if("quick", "true", "1"))]
     losses: u32,
-    /// The most agents in one process, except that of the gateways. Each has up to six sockets
+    /// The most agents in one process, except those of the gateways. Each has up to six sockets
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(100..))]
     agents_per_process: u32,
     /// The timeout of each step, in seconds
@@ -83,8 +84,7 @@ impl Options {
         ensure!((fewest..=nodes).contains(&gateways), "--gateways: expected {fewest} to {nodes}, not {gateways}");
         Ok(Plan {
             shape: Shape { nodes, gateways },
-            // One is for the gateways.
-            processes: 1 + nodes.div_ceil(self.agents_per_process),
+            processes: gateways.min(machines::GATEWAY_PROCESSES) + nodes.div_ceil(self.agents_per_process),
             options: self.serve.clone(),
             patience: Duration::from_secs(self.patience),
             // `status.selectedPods` lags by up to 5 s.
@@ -143,11 +143,13 @@ fn main() -> Result<()> {
             &format!("{:.2} s{}", loss.as_secs_f64(), compared.unwrap_or_default()),
         )?;
     }
-    let failover = cluster.kill_leader()?;
-    options.row(
-        &format!("The leader of {size} agents is killed"),
-        &format!("all are back in {:.1} s; {}", failover.back.as_secs_f64(), failover.harm),
-    )
+    for (busy_loops, case) in
+        [(0, format!("The leader of {size} agents is killed")), (2, "The same beside two busy loops".to_owned())]
+    {
+        let failover = cluster.kill_leader(busy_loops)?;
+        options.row(&case, &format!("all are back in {:.1} s; {}", failover.back.as_secs_f64(), failover.harm))?;
+    }
+    Ok(())
 }
 
 /// A number below a million, with a thousands separator.

@@ -3,10 +3,14 @@
 use std::net::Ipv4Addr;
 use std::sync::LazyLock;
 
+use holdfast_cni::{Add, AttachmentId, Pod};
 use serde_json::{Value, json};
 
 /// Kubernetes' largest cluster has 5,000 Nodes and 150,000 Pods. It is also the number of Pods of each Egress.
 pub const PODS_PER_NODE: u32 = 30;
+/// So many Pods of each Node also have an interface from `holdfast-ipam`.
+pub const ATTACHMENTS_PER_NODE: u32 = 3;
+const NODES_PER_POOL: u32 = 50;
 /// The collection of the Egresses.
 pub const EGRESSES: &str = "egresses";
 const EGRESSES_PER_NAMESPACE: u32 = 10;
@@ -37,7 +41,20 @@ impl Shape {
             ("namespaces", json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}))
         });
         let nodes = (0..self.nodes).map(move |number| ("nodes", self.node(number)));
-        [("externalippools", pool), ("servicecidrs", services)].into_iter().chain(namespaces).chain(nodes)
+        let racks = (0..self.nodes.div_ceil(NODES_PER_POOL)).map(|rack| ("ippools", rack_pool(rack)));
+        [("externalippools", pool), ("servicecidrs", services)].into_iter().chain(namespaces).chain(nodes).chain(racks)
+    }
+
+    pub fn cni_adds(self, node: u32) -> Vec<Add> {
+        let add = |number: u32| Add {
+            id: AttachmentId::new(&format!("{number:064x}"), "net1").expect("it is valid"),
+            pod: pod_identity(number, 0),
+            network: "storage".to_owned(),
+            netns: format!("/run/netns/{number}"),
+            pools: vec![format!("rack-{}", node / NODES_PER_POOL)],
+            requested: Vec::new(),
+        };
+        (0..ATTACHMENTS_PER_NODE).map(|slot| add(slot * self.nodes + node)).collect()
     }
 
     /// A Ready Node in one of three zones.
@@ -65,15 +82,16 @@ impl Shape {
     }
 
     /// A running Pod of a Deployment, as JSON of about 4 KiB. Building it as a [`Value`] would take longer than the
-    /// controller takes to read it.
-    pub fn pod(self, number: u32) -> String {
+    /// controller takes to read it. Each `generation` replaces the one before.
+    pub fn pod(self, number: u32, generation: u32, version: usize) -> String {
         let (app, node) = (number / PODS_PER_NODE, number % self.nodes);
-        let (team, address) = (app / EGRESSES_PER_NAMESPACE, pod_address(node, 2 + number / self.nodes));
+        let Pod { namespace, name, uid } = pod_identity(number, generation);
+        let address = pod_address(node, 2 + number / self.nodes + generation % 2 * PODS_PER_NODE);
         let (host, node, [spec, status]) = (node_address(node), node_name(node), &*COMMON_FIELDS);
         format!(
-            r#"{{"metadata":{{"name":"app-{app}-7d4b9c6f5d-{number:06}","namespace":"team-{team}",
-"uid":"90d00000-0000-4000-8000-{number:012}","resourceVersion":"1","creationTimestamp":"{CREATED}",
-"labels":{{"app":"app-{app}","app.kubernetes.io/part-of":"team-{team}","pod-template-hash":"7d4b9c6f5d"}},
+            r#"{{"metadata":{{"name":"{name}","namespace":"{namespace}",
+"uid":"{uid}","resourceVersion":"{version}","creationTimestamp":"{CREATED}",
+"labels":{{"app":"app-{app}","app.kubernetes.io/part-of":"{namespace}","pod-template-hash":"7d4b9c6f5d"}},
 "annotations":{{"prometheus.io/scrape":"true","prometheus.io/port":"9090"}},
 "ownerReferences":[{{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"app-{app}-7d4b9c6f5d",
 "uid":"5e700000-0000-4000-8000-{app:012}","controller":true,"blockOwnerDeletion":true}}]}},
@@ -81,6 +99,24 @@ impl Shape {
 "status":{{"hostIP":"{host}","podIP":"{address}","podIPs":[{{"ip":"{address}"}}],{status}}}}}"#
         )
     }
+}
+
+fn pod_identity(number: u32, generation: u32) -> Pod {
+    let app = number / PODS_PER_NODE;
+    Pod {
+        namespace: format!("team-{}", app / EGRESSES_PER_NAMESPACE),
+        name: format!("app-{app}-7d4b9c6f5d-{generation}{number:06}"),
+        uid: format!("90d00000-{generation:04}-4000-8000-{number:012}"),
+    }
+}
+
+fn rack_pool(rack: u32) -> Value {
+    let prefix = format!("172.{}.{}", 16 + rack / 256, rack % 256);
+    let subnet = json!({"gateway": format!("{prefix}.1"), "prefixLength": 24});
+    json!({
+        "apiVersion": "crd.antrea.io/v1beta1", "kind": "IPPool", "metadata": {"name": format!("rack-{rack}")},
+        "spec": {"ipRanges": [{"cidr": format!("{prefix}.0/24")}], "subnetInfo": subnet},
+    })
 }
 
 /// The fields of `spec` and of `status` that all Pods share, without the braces around them.

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_test_support::{SLOW_ELECTIONS, binary, command, command_of, run};
@@ -19,6 +19,7 @@ const LOSS: &str = "agent lease expired";
 pub struct Replicas {
     /// The directory with the CA bundle and an admin's certificate.
     pub certificates: PathBuf,
+    commands: Vec<Command>,
     processes: Vec<Child>,
     killed: Option<usize>,
     endpoints: String,
@@ -36,6 +37,7 @@ impl Replicas {
         let members: Vec<_> = NAMES.iter().zip(endpoints).map(|(name, at)| format!("{name}={at}")).collect();
         let mut replicas = Replicas {
             certificates: certificates.join("admin"),
+            commands: Vec::new(),
             processes: Vec::new(),
             killed: None,
             endpoints: endpoints.join(","),
@@ -60,6 +62,7 @@ impl Replicas {
             let log = File::create(log_file(directory, name))?;
             serve.args(options).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
             replicas.processes.push(serve.spawn().context("cannot run setpriv: install util-linux")?);
+            replicas.commands.push(serve);
         }
         Ok(replicas)
     }
@@ -70,6 +73,16 @@ impl Replicas {
 
     pub fn pids(&self) -> String {
         [0, 1, 2].map(|at| format!("{} has PID {}", NAMES[at], self.pid(at))).join(", ")
+    }
+
+    pub fn wait_until(&mut self, what: &str, timeout: Duration, is_met: impl Fn(&Self) -> Result<bool>) -> Result<()> {
+        let began = Instant::now();
+        while !is_met(self)? {
+            self.check()?;
+            ensure!(began.elapsed() < timeout, "not within {timeout:?}: {what}");
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        Ok(())
     }
 
     /// Fails if one has exited by itself.
@@ -85,7 +98,15 @@ impl Replicas {
 
     /// How often a leader has declared a Node lost. The agent of such a Node is not told.
     pub fn losses(&self) -> Result<usize> {
-        let count = |name| fs::read_to_string(log_file(&self.directory, name)).map(|log| log.matches(LOSS).count());
+        self.count_in_logs(LOSS)
+    }
+
+    pub fn has_imported(&self) -> Result<bool> {
+        Ok(self.count_in_logs("adopted conflicts=")? > 0)
+    }
+
+    fn count_in_logs(&self, text: &str) -> Result<usize> {
+        let count = |name| fs::read_to_string(log_file(&self.directory, name)).map(|log| log.matches(text).count());
         Ok(NAMES.into_iter().map(count).sum::<io::Result<usize>>()?)
     }
 
@@ -107,6 +128,17 @@ impl Replicas {
     pub fn kill(&mut self, at: usize) -> Result<()> {
         self.killed = Some(at);
         Ok(self.processes[at].kill()?)
+    }
+
+    pub fn restart_killed(&mut self) -> Result<()> {
+        let at = self.killed.take().context("none was killed")?;
+        self.processes[at].wait()?;
+        self.processes[at] = self.commands[at].spawn()?;
+        Ok(())
+    }
+
+    pub fn count_open_files(&self, at: usize) -> Result<usize> {
+        Ok(fs::read_dir(format!("/proc/{}/fd", self.pid(at)))?.count())
     }
 
     /// The sum of `utime` and `stime` of each, as proc(5) calls them.

@@ -102,8 +102,4 @@ impl Balancer {
     pub fn block(&self, source: IpAddr, pod: IpAddr) -> u32 {
         self.users.get(&source).and_then(|it| it.blocks.of(pod)).unwrap_or(0)
     }
-
-    pub fn forget_pods(&mut self) {
-        self.users.clear();
-    }
 }

@@ -3,22 +3,22 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Write;
-use std::sync::Arc;
 
 use holdfast_api::v1;
 use holdfast_bridge::gateway::{BgpPeer, SpeakerConfig};
 use holdfast_statemachine::Name;
 
+use crate::metrics::Metrics;
 use crate::placements::Placements;
-use crate::status::Gateway;
 
 const ESTABLISHED: &str = "Established";
 
 /// The BGP state of one Raft term.
 pub struct Bgp {
-    gateway: Arc<Gateway>,
+    metrics: Metrics,
+    speakers: HashMap<Name, SpeakerConfig>,
     /// The Nodes whose current configuration has been sent on their stream.
     sent: HashSet<Name>,
     /// The sessions of each Node that has some.
@@ -29,23 +29,20 @@ pub struct Bgp {
 }
 
 impl Bgp {
-    pub fn new(gateway: Arc<Gateway>) -> Bgp {
-        let (sent, peers, routed, routed_counts) = Default::default();
-        Bgp { gateway, sent, peers, routed, routed_counts }
+    pub fn new(metrics: Metrics) -> Bgp {
+        let (speakers, sent, peers, routed, routed_counts) = Default::default();
+        Bgp { metrics, speakers, sent, peers, routed, routed_counts }
     }
 
-    /// The Nodes whose configuration has changed since the last call.
-    pub fn take_changed_nodes(&mut self) -> BTreeSet<Name> {
-        let changed = self.gateway.view.take_changed_speakers();
-        for node in &changed {
-            self.forget_sent(node);
-        }
-        changed
+    pub fn set_speaker(&mut self, node: &Name, config: Option<SpeakerConfig>) {
+        self.speakers.remove(node);
+        self.speakers.extend(config.map(|it| (node.clone(), it)));
+        self.forget_sent(node);
     }
 
     /// A Node's configuration, if it is known and has not been sent on its stream yet.
     pub fn unsent(&self, node: &Name) -> Option<v1::BgpConfig> {
-        if self.sent.contains(node) { None } else { self.gateway.view.speaker(node).map(message) }
+        if self.sent.contains(node) { None } else { self.speakers.get(node).cloned().map(message) }
     }
 
     pub fn note_sent(&mut self, node: &Name) {
@@ -58,7 +55,7 @@ impl Bgp {
 
     /// Takes the sessions out of a report, because a router that flaps is no reason to assign all addresses again.
     /// Returns whether the Node's routed pools have changed.
-    pub fn hear(&mut self, node: &Name, health: &mut v1::NodeHealth) -> bool {
+    pub fn handle_report(&mut self, node: &Name, health: &mut v1::NodeHealth) -> bool {
         if health.bgp_peers.is_empty() {
             self.peers.remove(node);
         } else {
@@ -95,7 +92,7 @@ impl Bgp {
         self.peers.retain(|node, _| is_reporting(node));
         let count =
             |is_up: bool| self.peers.values().flatten().map(|it| i64::from(is_established(it) == is_up)).sum::<i64>();
-        self.gateway.count_bgp_peers(count(true), count(false));
+        self.metrics.count_bgp_peers(count(true), count(false));
         // The report of a deleted Node counts until an existing Node reports.
         let is_deleted = |node: &&Name| !is_reporting(node) && !decided.nodes.contains_key(*node);
         let deleted: Vec<Name> = self.routed.keys().filter(is_deleted).cloned().collect();
@@ -111,7 +108,7 @@ impl Bgp {
     /// Adds each Node's policy and sessions, and a warning for each session that is down.
     pub fn describe(&self, sessions: &mut [v1::NodeSession]) {
         for session in sessions {
-            if let Some(SpeakerConfig::On { policy, .. }) = self.gateway.view.speaker(&session.node) {
+            if let Some(SpeakerConfig::On { policy, .. }) = self.speakers.get(session.node.as_str()) {
                 session.bgp_policy = policy.to_string();
             }
             session.bgp_peers = self.peers.get(session.node.as_str()).cloned().unwrap_or_default();
@@ -143,7 +140,7 @@ impl Bgp {
 /// A replica that does not lead knows of no sessions.
 impl Drop for Bgp {
     fn drop(&mut self) {
-        self.gateway.count_bgp_peers(0, 0);
+        self.metrics.count_bgp_peers(0, 0);
     }
 }
 

@@ -52,7 +52,9 @@ fn excluded<'a>(
 ) -> Vec<&'a Name> {
     let (mut unfit, mut cordoned, mut others) = (Vec::new(), Vec::new(), Vec::new());
     for (node, host) in decided.nodes.iter().filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels)) {
-        let Some(agent) = agents.get(node).filter(|agent| agent.carries() && !barred.contains(node)) else { continue };
+        let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips() && !barred.contains(node)) else {
+            continue;
+        };
         let was_excluded = || decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
         // An agent that restarts has not checked its Node yet.
         let is_unfit = match health.of(node) {
@@ -62,7 +64,7 @@ fn excluded<'a>(
         match (is_unfit, host.is_cordoned) {
             (true, _) => unfit.push(node),
             (false, true) => cordoned.push(node),
-            (false, false) if agent.takes() => others.push((node, host.capacity)),
+            (false, false) if agent.accepts_new_ips() => others.push((node, host.capacity)),
             (false, false) => {}
         }
     }

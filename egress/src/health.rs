@@ -42,7 +42,7 @@ struct Lan {
 
 impl Health {
     /// Returns whether it says anything new. `idle`: for how long the agent may be idle now.
-    pub fn hear(&mut self, node: &Name, health: v1::NodeHealth, idle: Duration, now: Instant) -> bool {
+    pub fn handle_report(&mut self, node: &Name, health: v1::NodeHealth, idle: Duration, now: Instant) -> bool {
         let before = self.reports.remove(node);
         let steady_since = before.as_ref().filter(|it| now < it.expires).map_or(now, |it| it.steady_since);
         let lan_pools = before.as_ref().map_or(&[][..], |it| &it.health.lan_pools);
@@ -176,10 +176,15 @@ fn tunnel_fault(peers: &[&str]) -> String {
 fn a_pool_is_routed_nowhere_once_two_nodes_have_it_on_their_lan() {
     let (mut health, now, pools) = (Health::default(), Instant::now(), vec!["p".to_owned()]);
     let on_lan = v1::NodeHealth { lan_pools: pools.clone(), ..Default::default() };
-    health.hear(&"far".into(), v1::NodeHealth { routed_pools: pools, ..Default::default() }, Duration::ZERO, now);
-    health.hear(&"near".into(), on_lan.clone(), Duration::ZERO, now);
+    health.handle_report(
+        &"far".into(),
+        v1::NodeHealth { routed_pools: pools, ..Default::default() },
+        Duration::ZERO,
+        now,
+    );
+    health.handle_report(&"near".into(), on_lan.clone(), Duration::ZERO, now);
     assert_eq!((health.warnings("far", now).len(), health.why_unfit("far", "p", now)), (1, None));
-    health.hear(&"next".into(), on_lan, Duration::ZERO, now);
+    health.handle_report(&"next".into(), on_lan, Duration::ZERO, now);
     assert!(health.why_unfit("far", "p", now).is_some_and(|why| why.contains("subnet of Node near")));
     assert_eq!((health.warnings("far", now).len(), health.why_unfit("near", "p", now)), (1, None));
     health.retain(|node| &**node != "near");
@@ -195,9 +200,9 @@ fn one_peer_that_ignores_probes_isolates_no_node() {
         let unreached: Vec<String> = peers.iter().map(ToString::to_string).collect();
         for now in (0..=8).map(|second| start + Duration::from_secs(second)) {
             let report = v1::NodeHealth { unreached: unreached.clone(), ..Default::default() };
-            health.hear(&"host".into(), report, Duration::ZERO, now);
+            health.handle_report(&"host".into(), report, Duration::ZERO, now);
             for peer in peers {
-                health.hear(&(*peer).into(), v1::NodeHealth::default(), Duration::ZERO, now);
+                health.handle_report(&(*peer).into(), v1::NodeHealth::default(), Duration::ZERO, now);
             }
         }
         health.isolated(start + Duration::from_secs(8)).len()
@@ -212,7 +217,7 @@ fn the_old_report_of_an_idle_agent_proves_no_tunnel_fault() {
     let hear = |health: &mut Health, node: &str, unreached: &[&str], second: u64| {
         let unreached = unreached.iter().map(ToString::to_string).collect();
         let idle = if node == "idle" { crate::lease::IDLE } else { Duration::ZERO };
-        health.hear(&node.into(), v1::NodeHealth { unreached, ..v1::NodeHealth::default() }, idle, at(second));
+        health.handle_report(&node.into(), v1::NodeHealth { unreached, ..v1::NodeHealth::default() }, idle, at(second));
     };
     let health = &mut Health::default();
     hear(health, "idle", &[], 0);

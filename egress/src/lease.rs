@@ -16,6 +16,9 @@ pub const IDLE: Duration = Duration::from_secs(10);
 /// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its farewell.
 const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Exporting many connections may take longer than a short lease.
+const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+
 pub fn millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
 }
@@ -54,9 +57,9 @@ pub struct Agent {
     /// All that the Node's fence may let through. It is `None` while only a previous leader knew that.
     pub may_hold: Option<BTreeSet<IpAddr>>,
     /// The egress IPs assigned to it. This is always a subset of `may_hold`.
-    told: BTreeMap<IpAddr, v1::Assignment>,
+    assignments: BTreeMap<IpAddr, v1::Assignment>,
     /// What it has reported besides that, and since when.
-    owed: BTreeMap<IpAddr, Instant>,
+    unreleased: BTreeMap<IpAddr, Instant>,
     /// The IPs that it has hosted without interruption since before a restore, with the epochs that they had then.
     pub inherited: BTreeMap<IpAddr, u64>,
     /// From its last report.
@@ -69,8 +72,11 @@ pub struct Agent {
 
 /// The newest stream of the agent. What comes by an older one does not count.
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Stream {
     identity: Identity,
+    /// The usual lease, as its welcome has named it.
+    lease: Duration,
     /// Whether its reports lack what witnesses say.
     is_of_earlier_release: bool,
     /// The number of the last order, and of the last with assignments.
@@ -83,6 +89,8 @@ struct Stream {
     stopping_since: Option<Instant>,
     /// Whether the next order is to ask for a report.
     has_call: bool,
+    /// An agent of 0.1.0 repairs its fence at every tenth number, and renewals have no new one.
+    needs_next_number: bool,
 }
 
 impl Agent {
@@ -104,8 +112,8 @@ impl Agent {
             // The static addresses of a restarting Node are among those that it holds.
             own_addresses: may_hold.clone().unwrap_or_default(),
             may_hold,
-            told: BTreeMap::new(),
-            owed: BTreeMap::new(),
+            assignments: BTreeMap::new(),
+            unreleased: BTreeMap::new(),
             inherited: BTreeMap::new(),
             carried: BTreeMap::new(),
             trouble: String::new(),
@@ -167,7 +175,7 @@ impl Agent {
     }
 
     /// Asks an idle agent for a report, and gives it one lease for that. Returns whether it was idle.
-    pub fn call(&mut self, lease: Duration, now: Instant) -> bool {
+    pub fn request_heartbeat(&mut self, lease: Duration, now: Instant) -> bool {
         let is_idle = self.activity == Activity::Idle;
         if is_idle {
             (self.activity, self.lost_at) = (Activity::Called, self.lost_at.min(now + with_margin(lease)));
@@ -181,20 +189,27 @@ impl Agent {
         (self.may_hold, self.activity, self.lost_at) = (Some(BTreeSet::new()), Activity::Idle, now + IDLE * 2);
     }
 
+    /// An idle agent whose stream waits for admission is silent by this leader's fault, and cannot answer a call.
+    pub fn keep_queued_session(&mut self, boot: &Name, now: Instant) {
+        if !self.is_awake() && self.wanted.as_ref().is_some_and(|it| it.boot == *boot) {
+            (self.activity, self.lost_at) = (Activity::Idle, self.lost_at.max(now + IDLE * 2));
+        }
+    }
+
     /// Whether it may keep hosting its egress IPs.
-    pub fn carries(&self) -> bool {
+    pub fn may_host_ips(&self) -> bool {
         matches!(self.state(), Some(SessionState::Active | SessionState::Restarting { .. }))
     }
 
     /// Whether it may get a new address: every later leader will wait for its word on what it holds.
-    pub fn takes(&self) -> bool {
+    pub fn accepts_new_ips(&self) -> bool {
         let is_active = |it: &Option<Session>| it.as_ref().is_some_and(|it| it.state == SessionState::Active);
         self.may_hold.is_some() && [&self.wanted, &self.recorded, &self.proposed].into_iter().all(is_active)
     }
 
     /// Whether this or a previous leader has sent it this placement. If so, no other Node has received it since.
-    pub fn was_told(&self, address: IpAddr, epoch: u64) -> bool {
-        self.told.get(&address).is_some_and(|it| it.epoch == epoch)
+    pub fn was_assigned(&self, address: IpAddr, epoch: u64) -> bool {
+        self.assignments.get(&address).is_some_and(|it| it.epoch == epoch)
             || (self.carried.get(&address).is_some_and(|it| it.epoch == epoch)
                 && self.may_hold.as_ref().is_some_and(|held| held.contains(&address)))
     }
@@ -217,18 +232,25 @@ impl Agent {
         self.stream.as_ref().is_some_and(|stream| stream.is_of_earlier_release)
     }
 
-    /// Returns `false` while another machine or boot of this name may hold a lease.
+    /// Returns the lease of the stream, or `None` while another machine or boot of this name may hold a lease.
     ///
     /// `is_in_doubt`: no IP is assigned until the witnesses have cleared all earlier leases. Then a session from a
     /// backup need not end first, which could wait for this very agent's answer as a witness.
-    pub fn open(&mut self, identity: Identity, is_in_doubt: bool) -> bool {
+    pub fn open(&mut self, identity: Identity, lease: Duration, is_in_doubt: bool) -> Option<Duration> {
         let is_free = !self.is_leased()
             || (is_in_doubt && self.is_unconfirmed())
             || self.wanted.as_ref().is_some_and(|session| session.boot == identity.boot);
-        if is_free {
-            self.stream = Some(Stream { identity, has_new_assignments: true, ..Stream::default() });
-        }
-        is_free
+        // A longer lease needs an entry, for which a full disk may have no room.
+        let recorded = self.recorded.as_ref().filter(|it| it.boot == identity.boot);
+        let lease = recorded.map_or(lease, |it| lease.min(Duration::from_millis(it.lease)));
+        let stream = Stream { identity, lease, has_new_assignments: true, ..Stream::default() };
+        is_free.then(|| self.stream.insert(stream).lease)
+    }
+
+    /// Whether a new stream would get the configured lease in place of a shorter one, and this one has had a grant.
+    pub fn has_outdated_stream(&self, lease: Duration) -> bool {
+        let is_short = |it: &Stream| it.lease < lease && it.assigned != 0 && it.stopping_since.is_none();
+        self.stream.as_ref().is_some_and(is_short) && self.is_covered_by_ledger(lease)
     }
 
     pub fn close(&mut self) {
@@ -236,15 +258,19 @@ impl Agent {
     }
 
     /// Takes a heartbeat. Returns whether it says anything new. `is_leaving`: no successor will follow a stop.
-    pub fn hear(&mut self, report: v1::NodeReport, options: &GatewayOptions, is_leaving: bool, now: Instant) -> bool {
+    pub fn handle_report(
+        &mut self,
+        report: v1::NodeReport,
+        options: &GatewayOptions,
+        is_leaving: bool,
+        now: Instant,
+    ) -> bool {
+        let is_release_overdue = self.is_release_overdue(options.lease, now);
         let Some(stream) = &mut self.stream else { return false };
         let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
         self.trouble = report.trouble;
-        // A Node that does not give an address up gets no more leases, so it loses the address anyway. Exporting many
-        // connections may take longer than a short lease.
-        let patience = lease.max(Duration::from_secs(3));
-        if report.lease == 0 || self.owed.values().any(|since| now > *since + patience) {
+        if report.lease == 0 || is_release_overdue {
             return false;
         }
         let activity = std::mem::replace(&mut self.activity, Activity::Awake);
@@ -256,11 +282,12 @@ impl Agent {
         let own_addresses = report.own_addresses.iter().filter_map(|it| it.parse().ok()).collect();
         let mut may_hold = self.may_hold.clone().unwrap_or_else(|| carried.keys().copied().collect());
         if report.obeyed >= stream.assigned {
-            may_hold.retain(|address| carried.contains_key(address) || self.told.contains_key(address));
+            may_hold.retain(|address| carried.contains_key(address) || self.assignments.contains_key(address));
         }
         let has_given_up = self.may_hold.as_ref().is_none_or(|before| before.len() > may_hold.len());
-        let owed = may_hold.iter().filter(|address| !self.told.contains_key(*address));
-        self.owed = owed.map(|address| (*address, self.owed.get(address).copied().unwrap_or(now))).collect();
+        let unreleased = may_hold.iter().filter(|address| !self.assignments.contains_key(*address));
+        self.unreleased =
+            unreleased.map(|address| (*address, self.unreleased.get(address).copied().unwrap_or(now))).collect();
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
         let may_stay = self.trouble.is_empty() && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
@@ -282,7 +309,8 @@ impl Agent {
             None => self.lost_at = now + with_margin(length),
         }
         // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the farewell.
-        stream.unanswered = Some((report.lease, if stream.is_of_earlier_release { length } else { lease }));
+        let names_restart_lease = stream.is_of_earlier_release && last_lease.is_some();
+        stream.unanswered = Some((report.lease, if names_restart_lease { length } else { stream.lease }));
         stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
 
         let essence =
@@ -298,6 +326,38 @@ impl Agent {
         is_news
     }
 
+    /// A Node that does not give an address up gets no more leases, so it loses the address anyway.
+    fn is_release_overdue(&self, lease: Duration, now: Instant) -> bool {
+        self.unreleased.values().any(|since| now > *since + lease.max(RELEASE_TIMEOUT_MIN))
+    }
+
+    /// No lease is granted that a later leader would not find in the ledger.
+    fn is_covered_by_ledger(&self, length: Duration) -> bool {
+        let covers = |it: &Session| {
+            let is_same_boot = self.wanted.as_ref().is_some_and(|wanted| wanted.boot == it.boot);
+            is_same_boot && it.lease >= millis(length) && it.state != SessionState::Vanished
+        };
+        [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers))
+    }
+
+    /// The time before which a heartbeat may get the usual lease without another check. It is before `lost_at`.
+    pub fn renewable_until(&self, lease: Duration, now: Instant) -> Option<Instant> {
+        let is_renewable = self.is_awake()
+            && self.is_covered_by_ledger(self.stream.as_ref()?.lease)
+            && !self.is_release_overdue(lease, now);
+        self.heard.filter(|_| is_renewable).map(|at| at + lease)
+    }
+
+    /// The renewer may have answered a heartbeat, on the current stream or an earlier one.
+    pub fn record_renewal(&mut self, is_on_current_stream: bool, lease: Duration, now: Instant) {
+        if self.is_leased() {
+            self.lost_at = self.lost_at.max(now + with_margin(lease));
+        }
+        if let Some(stream) = self.stream.as_mut().filter(|_| is_on_current_stream) {
+            (stream.unanswered, stream.needs_next_number) = (None, stream.is_of_earlier_release);
+        }
+    }
+
     /// Notes the IPs that its last report has under a valid lease. No other Node can have them.
     pub fn inherit_leased_ips(&mut self) {
         let leased = self.carried.iter().filter(|(_, it)| it.is_leased && it.epoch != 0);
@@ -309,48 +369,47 @@ impl Agent {
         }
     }
 
-    pub fn tell(&mut self, mut told: BTreeMap<IpAddr, v1::Assignment>, hand_overs: Vec<v1::HandOver>) {
-        self.inherited.retain(|address, _| told.contains_key(address));
-        for (address, assignment) in &mut told {
+    pub fn set_assignments(
+        &mut self,
+        mut assignments: BTreeMap<IpAddr, v1::Assignment>,
+        hand_overs: Vec<v1::HandOver>,
+    ) {
+        self.inherited.retain(|address, _| assignments.contains_key(address));
+        for (address, assignment) in &mut assignments {
             assignment.is_continued = self.inherited.contains_key(address);
         }
-        self.may_hold.iter_mut().for_each(|held| held.extend(told.keys()));
+        self.may_hold.iter_mut().for_each(|held| held.extend(assignments.keys()));
         if let Some(stream) = &mut self.stream {
-            stream.has_new_assignments |= self.told != told;
+            stream.has_new_assignments |= self.assignments != assignments;
             stream.hand_overs.extend(hand_overs);
         }
-        self.owed.retain(|address, _| !told.contains_key(address));
-        self.told = told;
+        self.unreleased.retain(|address, _| !assignments.contains_key(address));
+        self.assignments = assignments;
     }
 
-    /// This much time does not count against it.
-    pub fn excuse(&mut self, time: Duration) {
-        self.lost_at += time;
-        self.owed.values_mut().for_each(|since| *since += time);
+    /// A stall of the leader, which ends `now`, does not count against it.
+    pub fn extend_deadline(&mut self, stall: Duration, now: Instant) {
+        self.lost_at += self.heard.map_or(stall, |heard| stall.min(now - heard));
+        self.unreleased.values_mut().for_each(|since| *since += stall.min(now - *since));
     }
 
     /// The next order, if there is anything to say. `has_more`: the caller has something to add to it.
     pub fn order(&mut self, has_more: bool, is_witness: bool, now: Instant) -> Option<v1::NodeOrder> {
+        let is_covered = self.stream.as_ref()?.unanswered.is_some_and(|(_, length)| self.is_covered_by_ledger(length));
         let (stream, wanted) = (self.stream.as_mut()?, self.wanted.as_ref()?);
-        // No lease is granted that a later leader would not find in the ledger.
-        let is_covered = |length: Duration| {
-            let covers = |it: &Session| {
-                it.boot == wanted.boot && it.lease >= millis(length) && it.state != SessionState::Vanished
-            };
-            [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers))
-        };
-        let lease = stream.unanswered.take_if(|(_, length)| is_covered(*length)).map(|(key, _)| key);
+        let lease = stream.unanswered.take_if(|_| is_covered).map(|(key, _)| key);
+        let has_more = std::mem::take(&mut stream.needs_next_number) || has_more;
         if lease.is_none() && (stream.assigned == 0 || !(has_more || stream.has_new_assignments || stream.has_call)) {
             return None;
         }
         let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
-        let is_done = holds == if wanted.state == SessionState::Withdrawn { 0 } else { self.told.len() };
+        let is_done = holds == if wanted.state == SessionState::Withdrawn { 0 } else { self.assignments.len() };
         let may_stop =
             stream.stopping_since.is_some_and(|since| !is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT);
         stream.number += 1;
         let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
             stream.assigned = stream.number;
-            v1::Assignments { items: self.told.values().cloned().collect() }
+            v1::Assignments { items: self.assignments.values().cloned().collect() }
         });
         Some(v1::NodeOrder {
             number: stream.number,
@@ -381,7 +440,7 @@ impl Agent {
     }
 
     /// Every lease of the Node has ended.
-    pub fn lose(&mut self, has_vanished: bool, now: Instant) {
+    pub fn end_session(&mut self, has_vanished: bool, now: Instant) {
         let wanted =
             self.wanted.take().filter(|_| has_vanished).map(|it| Session { state: SessionState::Vanished, ..it });
         let (recorded, proposed) = (self.recorded.take(), self.proposed.take());

@@ -18,38 +18,62 @@
 //! | `topology` | topology distribution to Nodes |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
-//! | `pulses` | whether the agents' streams are read in time |
-//! | `status`, `explain` | metrics, status, and the egress path of one Pod |
+//! | `messages`, `metrics` | the engines' inputs and outputs, and what they count |
+//! | `status`, `explain` | the state of each IP, and the egress path of one Pod |
 //! | `bgp` | the configuration and the sessions of the agents' BGP speakers |
+//! | `coordinator`, `renewer` | the engines: one decides, and the other renews leases |
+//! | `pulses`, `gateway` | whether the agents' streams are read in time, and what outlasts a term |
 //! | `streams`, `recorder` | channels to the agents, and Raft proposals |
-//! | `leader` | the event loop of one Raft term |
+//! | `term` | runs the engines for one Raft term |
 //!
-//! The modules up to `routes` read no clock and do no I/O.
+//! The modules up to the engines read no clock, do no I/O, and give the same outputs for the same inputs and seed.
 
 mod balancer;
 mod bgp;
+#[doc(hidden)]
+mod coordinator;
 mod exclusions;
 mod explain;
 mod features;
+mod gateway;
 mod health;
-mod leader;
 mod lease;
+#[doc(hidden)]
+mod messages;
+#[doc(hidden)]
+mod metrics;
 mod options;
+#[doc(hidden)]
 mod placements;
 mod ports;
 mod pulses;
 mod recorder;
+#[doc(hidden)]
+mod renewer;
 mod routed_pod;
 mod routes;
 mod sessions;
 mod status;
 mod streams;
+mod term;
 mod topology;
 mod watchlist;
 mod witnesses;
 
-pub use leader::Term;
+pub use coordinator::may_serve_agents;
+pub use gateway::Gateway;
+pub use messages::Hello;
 pub use options::{GatewayOptions, LEASE_MAX};
 pub use recorder::record;
-pub use status::Gateway;
-pub use streams::{Event, Hello, Responses};
+pub use streams::{Event, Responses};
+pub use term::Term;
+
+/// The engines, for the simulation. This API is not stable.
+#[doc(hidden)]
+pub mod engine {
+    pub use crate::coordinator::Coordinator;
+    pub use crate::messages::{Input, Output, Proposal, Rows, StreamOutput, Turn};
+    pub use crate::metrics::Metrics;
+    pub use crate::placements::{NO_WITNESS_LABEL, Placements};
+    pub use crate::renewer::Renewer;
+}

@@ -4,60 +4,65 @@
 //! other work. That delay must not get an agent declared lost.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Handle, Id};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
-const PERIOD: Duration = Duration::from_millis(100);
+const PERIOD: Duration = Duration::from_millis(50);
 
-/// For each runtime, when a task on it is next due to run.
 #[derive(Default)]
-pub struct Pulses(Mutex<HashMap<Id, Weak<Mutex<Instant>>>>);
+pub struct Pulses(Mutex<HashMap<Id, Pulse>>);
+
+/// An empty task. It is spawned from outside, so that it queues like a connection that the network has woken.
+struct Pulse {
+    runtime: Handle,
+    spawned: Instant,
+    delay: oneshot::Receiver<Duration>,
+    previous_delay: Duration,
+}
+
+impl Pulse {
+    fn spawn(runtime: Handle, previous_delay: Duration) -> Pulse {
+        let (spawned, (sender, delay)) = (Instant::now(), oneshot::channel());
+        runtime.spawn(async move { sender.send(spawned.elapsed()) });
+        Pulse { runtime, spawned, delay, previous_delay }
+    }
+
+    fn measure_lag(&mut self, now: Instant) -> Duration {
+        if now >= self.spawned + PERIOD {
+            match self.delay.try_recv() {
+                Err(TryRecvError::Empty) => return self.previous_delay.max(now - self.spawned),
+                delay => *self = Pulse::spawn(self.runtime.clone(), delay.unwrap_or_default()),
+            }
+        }
+        self.previous_delay
+    }
+}
 
 impl Pulses {
-    /// Includes the runtime of the calling task, until that or this ends.
+    /// Includes the runtime of the calling task.
     pub fn watch_current(&self) {
-        lock(&self.0).entry(Handle::current().id()).or_insert_with(|| {
-            let due = Arc::new(Mutex::new(Instant::now()));
-            let watched = Arc::downgrade(&due);
-            tokio::spawn(async move {
-                while Arc::weak_count(&due) > 0 {
-                    *lock(&due) = Instant::now() + PERIOD;
-                    tokio::time::sleep(PERIOD).await;
-                }
-            });
-            watched
-        });
+        let (runtime, mut all) = (Handle::current(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        all.entry(runtime.id()).or_insert_with(|| Pulse::spawn(runtime, Duration::ZERO));
     }
 
     /// How far the slowest runtime is behind.
     pub fn lag(&self, now: Instant) -> Duration {
-        let lag = |due: Arc<Mutex<Instant>>| now.saturating_duration_since(*lock(&due));
-        lock(&self.0).values().filter_map(Weak::upgrade).map(lag).max().unwrap_or_default()
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.values_mut().map(|it| it.measure_lag(now)).max().unwrap_or_default()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[test]
 fn a_runtime_lags_while_it_does_not_run() {
     let (pulses, runtime) = (Pulses::default(), tokio::runtime::Builder::new_current_thread().enable_all().build());
-    let runtime = runtime.expect("it starts");
-    let run = || {
-        runtime.block_on(async {
-            pulses.watch_current();
-            tokio::time::sleep(PERIOD).await;
-        });
-    };
-    run();
-    std::thread::sleep(PERIOD * 4);
-    let stalled = Instant::now();
-    assert!(pulses.lag(stalled) >= PERIOD * 3);
-    run();
-    assert_eq!(pulses.lag(stalled), Duration::ZERO);
+    let (runtime, stall) = (runtime.expect("it starts"), Duration::from_mins(1));
+    runtime.block_on(async { pulses.watch_current() });
+    assert!(pulses.lag(Instant::now() + stall) >= stall);
+    runtime.block_on(async { tokio::time::sleep(PERIOD).await });
+    assert!(pulses.lag(Instant::now() + stall) < stall);
     drop(runtime);
-    assert_eq!(pulses.lag(stalled + PERIOD * 100), Duration::ZERO);
+    assert_eq!(pulses.lag(Instant::now() + stall), Duration::ZERO);
 }

@@ -3,9 +3,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
+use holdfast_api::gateway::digest_route;
 use holdfast_api::v1;
 use holdfast_bridge::gateway::{Balance, PodAddress};
 use holdfast_statemachine::Name;
@@ -32,14 +33,16 @@ pub struct Routes {
     unsent: HashMap<Name, BTreeSet<IpAddr>>,
     changed_nodes: BTreeSet<Name>,
     /// For each Node that says what it has applied, the Pods that it has not, each with the number of its order.
-    unapplied: HashMap<Name, HashMap<IpAddr, u64>>,
+    unapplied: HashMap<Name, BTreeMap<IpAddr, u64>>,
+    /// The Nodes that have applied no order of their stream, and so perhaps not the routes of their digests either.
+    unconfirmed: HashSet<Name>,
     unsettled: BTreeSet<IpAddr>,
     /// The Egresses whose balance has just changed, so that their Pods are spread again.
     rebalanced: HashSet<Name>,
-    /// The address and the port block that each Pod had of an Egress, under an earlier leader or listing.
+    /// The address and the port block that each Pod had of an Egress, under an earlier leader.
     former: HashMap<(IpAddr, Name), (IpAddr, u32)>,
-    /// The selection of each Pod before the last listing, which has no labels of orphans.
-    previous: HashMap<IpAddr, PodAddress>,
+    /// The digests of the routes that a Node has, from its first heartbeat until they were compared with the list.
+    digests: HashMap<Name, BTreeMap<IpAddr, u64>>,
     /// The Nodes that have reported all their selected Pods. An agent that has just started knows none.
     reported: HashSet<Name>,
     /// The Nodes whose agents know no destinations, the Pods of each Egress that are dropped for that, and whether
@@ -89,7 +92,12 @@ impl Routes {
 
     /// A Pod that was deleted by force keeps the Egresses that it had.
     fn recall_orphan(&self, address: IpAddr, orphan: PodAddress) -> PodAddress {
-        match self.previous.get(&address).filter(|it| (&it.node, &it.uid) == (&orphan.node, &orphan.uid)) {
+        match self
+            .pods
+            .get(&address)
+            .map(|it| &it.selection)
+            .filter(|it| (&it.node, &it.uid) == (&orphan.node, &orphan.uid))
+        {
             Some(previous) => previous.clone(),
             None if self.reported.contains(&orphan.node) => PodAddress { is_orphan: false, ..orphan },
             None => PodAddress { egress: Some(UNKNOWN_EGRESS.into()), ..orphan },
@@ -106,18 +114,28 @@ impl Routes {
         }
     }
 
-    /// All Pods are about to be set, and each Node gets all of its routes again. Pods keep their addresses and ports.
-    pub fn begin_listing(&mut self) {
-        for (address, pod) in std::mem::take(&mut self.pods) {
-            self.previous.insert(address, pod.selection);
-            for Leg { egress, source, .. } in pod.legs {
-                self.former.extend(source.map(|it| ((address, egress), (it, self.balancer.block(it, address)))));
+    /// Applies a list of all Pods as a difference, so that the others keep their addresses and ports.
+    pub fn set_all_pods(&mut self, listed: impl IntoIterator<Item = (IpAddr, PodAddress)>) {
+        let mut unlisted: HashSet<IpAddr> = self.pods.keys().copied().collect();
+        // Each Node is compared with the list, because it may have routes of which this leader knows nothing.
+        self.unsent.clear();
+        self.is_listed = true;
+        for (address, pod) in listed {
+            unlisted.remove(&address);
+            if self.pods.get(&address).is_none_or(|it| it.selection != pod) {
+                self.set_pod(address, Some(pod));
             }
         }
-        self.balancer.forget_pods();
-        (self.of_egress, self.of_node, self.obstructed) = (Index::default(), Index::default(), Index::default());
-        self.unsent.clear();
-        (self.is_listed, self.has_new_obstacles) = (true, true);
+        for address in BTreeSet::from_iter(unlisted) {
+            self.set_pod(address, None);
+        }
+    }
+
+    /// Notes all routes that a Node has, so that it is sent only those that differ.
+    pub fn note_digests(&mut self, node: &Name, digests: v1::RouteDigests) {
+        let parsed = digests.by_address.into_iter().filter_map(|(address, it)| Some((address.parse().ok()?, it)));
+        self.unconfirmed.insert(node.clone());
+        self.digests.insert(node.clone(), parsed.collect());
     }
 
     /// Takes the routes that a Node has from an earlier leader. They serve while the API server does not answer.
@@ -175,7 +193,7 @@ impl Routes {
         }
         self.rebalanced.clear();
         if self.is_listed {
-            (self.former, self.previous) = (HashMap::new(), HashMap::new());
+            self.former = HashMap::new();
         }
         std::mem::take(&mut self.has_new_obstacles)
     }
@@ -287,6 +305,9 @@ impl Routes {
     /// A Node has the routes of its orders up to this one in the kernel.
     pub fn note_applied(&mut self, node: &Name, number: u64) {
         self.unapplied.entry(node.clone()).or_default().retain(|_, sent| *sent > number);
+        if number != 0 {
+            self.unconfirmed.remove(node);
+        }
     }
 
     pub fn is_connected(&self, node: &Name) -> bool {
@@ -296,7 +317,9 @@ impl Routes {
     /// Whether a Node has a Pod's route in the kernel, if it says so.
     pub fn is_applied(&self, node: &Name, pod: IpAddr) -> Option<bool> {
         let is_sent = self.pods.contains_key(&pod) && self.unsent.get(node).is_some_and(|it| !it.contains(&pod));
-        self.unapplied.get(node).map(|unapplied| is_sent && !unapplied.contains_key(&pod))
+        self.unapplied
+            .get(node)
+            .map(|unapplied| is_sent && !self.unconfirmed.contains(node) && !unapplied.contains_key(&pod))
     }
 
     /// Replaces the available addresses of all Egresses.
@@ -323,6 +346,8 @@ impl Routes {
     pub fn forget(&mut self, node: &Name) {
         self.unsent.remove(node);
         self.unapplied.remove(node);
+        self.unconfirmed.remove(node);
+        self.digests.remove(node);
     }
 
     /// The Nodes whose routes have changed since the last call.
@@ -334,19 +359,30 @@ impl Routes {
         self.unsent.get(node).is_none_or(|pods| !pods.is_empty())
     }
 
-    /// Puts into an order what the Node has not heard yet.
+    /// Puts into an order the routes that the Node lacks.
     pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder) {
-        let unsent = self.unsent.insert(node.clone(), BTreeSet::new());
-        order.all_routes = unsent.is_none() && self.is_listed;
-        for address in unsent.unwrap_or_else(|| self.of_node.get(node)) {
-            match self.pods.get(&address).filter(|pod| pod.nodes().any(|it| it == node)) {
-                Some(pod) => order.routes.push(pod.route(address, &self.balancer)),
+        let (unsent, mut digests) = (self.unsent.insert(node.clone(), BTreeSet::new()), self.digests.remove(node));
+        let is_complete = unsent.is_none() && self.is_listed;
+        let mut addresses = unsent.unwrap_or_else(|| self.of_node.get(node));
+        addresses.extend(digests.iter().filter(|_| is_complete).flat_map(BTreeMap::keys));
+        order.all_routes = is_complete && digests.is_none();
+        for address in addresses {
+            let pod = self.pods.get(&address).filter(|pod| pod.nodes().any(|it| it == node));
+            let route = pod.map(|pod| pod.route(address, &self.balancer));
+            let is_unchanged = digests.as_mut().is_some_and(|digests| match route.as_ref().map(digest_route) {
+                Some(digest) => digests.insert(address, digest) == Some(digest),
+                None => digests.remove(&address).is_none(),
+            });
+            match route {
+                _ if is_unchanged => continue,
+                Some(route) => order.routes.push(route),
                 None => order.ended_routes.push(address.to_string()),
             }
             if let Some(unapplied) = self.unapplied.get_mut(node) {
                 unapplied.insert(address, order.number);
             }
         }
+        self.digests.extend(digests.filter(|_| !is_complete).map(|it| (node.clone(), it)));
     }
 
     pub fn route(&self, address: IpAddr) -> Option<v1::PodRoute> {

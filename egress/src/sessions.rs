@@ -2,8 +2,7 @@
 //!
 //! A Node is assigned an IP only when no other Node can still hold it (`egress/FENCING.md`).
 
-#[cfg(test)]
-mod tests;
+mod expiry;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -13,7 +12,6 @@ use holdfast_api::v1;
 use holdfast_bridge::gateway::Realised;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState};
-use tracing::warn;
 
 use super::options::GatewayOptions;
 use crate::lease::{Agent, Identity, with_margin};
@@ -23,12 +21,6 @@ use crate::witnesses::WitnessSets;
 
 /// For how long the connections of an address wait for its next Node.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// For how long agents that have vanished are waited for, once most of the others are back.
-const STRAGGLERS: Duration = Duration::from_secs(10);
-/// A roll call takes a round trip. A lease that is not cleared after this long is reported.
-const OVERDUE: Duration = Duration::from_secs(1);
-/// The longest time for which the sessions of a large cluster are not looked through.
-const CALM: Duration = Duration::from_millis(500);
 
 /// The Nodes that list each address as their own.
 type Listings<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
@@ -39,16 +31,16 @@ pub struct Sessions {
     pub witnesses: WitnessSets,
     pub watchlist: Watchlist,
     /// The Nodes that have been called, lost or recorded. The caller takes them, and sends their orders.
-    pub due: BTreeSet<Name>,
+    pub pending_orders: BTreeSet<Name>,
     /// Until then no agent can have missed two heartbeats.
-    calm_until: Instant,
+    next_expiry_check: Instant,
     /// The Nodes that would be lost if the witnesses agreed.
     overdue: BTreeSet<Name>,
     /// What can be done about that.
     remedy: String,
     hand_overs: HashMap<IpAddr, (Instant, v1::HandOver)>,
     /// When the agents that have vanished were last as many as the share.
-    were_many: Instant,
+    last_mass_failure: Instant,
     /// By this time every lease has ended that an earlier leader has granted, restart leases aside.
     granted_end: Instant,
     /// Set from the discovery of a restore until the witnesses have cleared it, and each session of the backup is
@@ -100,6 +92,7 @@ impl Sessions {
         options: GatewayOptions,
         recorded: impl IntoIterator<Item = (Name, Session)>,
         witnesses: WitnessSets,
+        watchlist: Watchlist,
         now: Instant,
     ) -> Sessions {
         let agents = recorded.into_iter().map(|(node, it)| (node, Agent::new(Some(it), now + options.election)));
@@ -113,27 +106,27 @@ impl Sessions {
             is_recovering: witnesses.is_in_doubt(),
             agents,
             witnesses,
-            watchlist: Watchlist::default(),
-            due: BTreeSet::new(),
-            calm_until: now,
+            watchlist,
+            pending_orders: BTreeSet::new(),
+            next_expiry_check: now,
             overdue: BTreeSet::new(),
             remedy: String::new(),
             hand_overs: HashMap::new(),
-            were_many: now,
+            last_mass_failure: now,
         }
     }
 
     /// See [`Agent::open`].
-    pub fn open(&mut self, node: &Name, identity: Identity, now: Instant) -> bool {
+    pub fn open(&mut self, node: &Name, identity: Identity, now: Instant) -> Option<Duration> {
         let agent = self.agents.entry(node.clone()).or_insert_with(|| Agent::new(None, now));
-        let is_open = agent.open(identity, self.witnesses.is_in_doubt());
-        if is_open {
+        let lease = agent.open(identity, self.options.lease, self.witnesses.is_in_doubt());
+        if lease.is_some() {
             self.witnesses.close(node);
-        } else if agent.call(self.options.lease, now) {
+        } else if agent.request_heartbeat(self.options.lease, now) {
             // A Node that has rebooted need not wait for the idle periods of its last boot.
-            self.due.insert(node.clone());
+            self.pending_orders.insert(node.clone());
         }
-        is_open
+        lease
     }
 
     pub fn close(&mut self, node: &Name) {
@@ -156,12 +149,12 @@ impl Sessions {
         Some(order)
     }
 
-    /// See [`Agent::hear`].
-    pub fn hear(&mut self, node: &Name, mut report: v1::NodeReport, is_leaving: bool, now: Instant) -> bool {
+    /// See [`Agent::handle_report`].
+    pub fn handle_report(&mut self, node: &Name, mut report: v1::NodeReport, is_leaving: bool, now: Instant) -> bool {
         let Some(agent) = self.agents.get_mut(node) else { return false };
         let was_in_doubt = self.witnesses.is_in_doubt();
         if let Some(identity) = agent.identity() {
-            self.witnesses.hear(node, identity, report.witness.clone(), now);
+            self.witnesses.handle_report(node, identity, report.witness.clone(), now);
         }
         for hand_over in std::mem::take(&mut report.hand_overs) {
             let held = hand_over.address.parse().ok().filter(|it| agent.may_hold.iter().any(|held| held.contains(it)));
@@ -169,7 +162,7 @@ impl Sessions {
         }
         self.is_recovering |= self.witnesses.is_in_doubt();
         let is_first = agent.heard.is_none();
-        let is_news = agent.hear(report, &self.options, is_leaving, now);
+        let is_news = agent.handle_report(report, &self.options, is_leaving, now);
         // Once the doubt has ended, a late report may name an IP that another Node has got since.
         if is_first && self.witnesses.is_in_doubt() {
             agent.inherit_leased_ips();
@@ -182,78 +175,15 @@ impl Sessions {
         self.witnesses.blocker(now).filter(|_| now >= self.granted_end)
     }
 
+    /// Whether the ledger has active sessions that only a backup attests.
+    pub fn has_sessions_of_backup(&self) -> bool {
+        let is_active = |it: &Agent| it.recorded.as_ref().is_some_and(|it| it.state == SessionState::Active);
+        self.is_recovering && self.agents.values().any(|it| it.is_unconfirmed() && is_active(it))
+    }
+
     /// Whether this leader knows what each Node may hold, or has waited long enough for that.
     pub fn are_known(&self) -> bool {
         self.agents.iter().all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
-    }
-
-    /// The leader did not run or did not lead for this long, so nobody's silence counts for that time.
-    pub fn excuse(&mut self, time: Duration) {
-        self.agents.values_mut().filter(|agent| agent.is_leased()).for_each(|agent| agent.excuse(time));
-    }
-
-    /// Ends the sessions whose leases have run out, by the witnesses' word too. Returns whether anything has changed.
-    pub fn expire(&mut self, decided: &Placements, now: Instant) -> bool {
-        let GatewayOptions { lease, vanish_share, .. } = self.options;
-        self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER);
-        if self.watchlist.nodes().is_some() && now < self.calm_until && !self.is_recovering {
-            return false;
-        }
-        if self.watchlist.begins_roll_call(&self.agents, lease, now) {
-            let called = self.agents.iter_mut().filter_map(|(node, it)| it.call(lease, now).then(|| node.clone()));
-            self.due.extend(called);
-        }
-        let suspicions = self.agents.values().filter(|it| it.is_leased()).map(|it| it.suspect_at(lease));
-        self.calm_until = suspicions.fold(now + CALM.min(lease / 3), Instant::min);
-        self.agents
-            .retain(|_, it| it.has_stream() || [&it.wanted, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
-        let has_vanished = |agent: &Agent| agent.state() == Some(&SessionState::Vanished);
-        let count = |counts: &dyn Fn(&Agent) -> bool| self.agents.values().filter(|agent| counts(agent)).count();
-        let all = count(&|agent| agent.carries() || has_vanished(agent));
-        let are_many = |some: usize| some >= 2 && some * 100 >= all * vanish_share;
-        // Agents that fall silent together are lost up to a heartbeat apart.
-        let window = with_margin(lease) / 2;
-        let at_once =
-            count(&|it| (it.is_active() || has_vanished(it)) && it.lost_at < now + window && now < it.lost_at + lease);
-        if are_many(at_once) || are_many(count(&|it| has_vanished(it) || it.is_presumed_idle())) {
-            self.were_many = now;
-        }
-        let has_ended = |agent: &Agent| agent.is_leased() && now >= agent.lost_at;
-        let last_end = self.agents.values().filter(|agent| has_ended(agent)).map(|agent| agent.lost_at).max();
-        let mut has_changed = self.witnesses.review(decided, last_end, self.granted_end, now);
-        if self.is_recovering && !self.witnesses.is_in_doubt() && !self.agents.values().any(Agent::is_unconfirmed) {
-            (self.is_recovering, has_changed) = (false, true);
-        }
-        let mut overdue = BTreeSet::new();
-        for (node, agent) in &mut self.agents {
-            // The agents of a backup's sessions may have left long ago, and not together.
-            let is_of_backup = self.is_recovering && agent.is_unconfirmed();
-            let may_return = || !is_of_backup && decided.nodes.get(node).is_some_and(|host| host.is_ready);
-            if has_ended(agent) && !self.witnesses.have_cleared(agent.lost_at, now) {
-                overdue.extend((now >= agent.lost_at + OVERDUE).then(|| node.clone()));
-            } else if has_ended(agent) && agent.may_hold.is_none() && !self.watchlist.has(node) {
-                agent.presume_idle(now);
-                has_changed = true;
-            } else if has_ended(agent) {
-                let stays = agent.is_active() && may_return() && are_many(at_once);
-                warn!(%node, placements_stay = stays, "agent lease expired");
-                agent.lose(stays, now);
-                self.witnesses.close(node);
-                self.due.insert(node.clone());
-                has_changed = true;
-            } else if has_vanished(agent) && (!may_return() || now >= self.were_many + STRAGGLERS) {
-                (agent.wanted, has_changed) = (None, true);
-            }
-        }
-        let is_waiting = !overdue.is_empty() || self.witnesses.is_in_doubt();
-        let remedy = || self.witnesses.blocker(now).unwrap_or("the witnesses have just renewed a lease".to_owned());
-        let remedy = if is_waiting { remedy() } else { String::new() };
-        for node in overdue.difference(&self.overdue) {
-            warn!(%node, why = remedy, "unresponsive agent may still hold a lease");
-        }
-        has_changed |= (&self.overdue, &self.remedy) != (&overdue, &remedy);
-        (self.overdue, self.remedy) = (overdue, remedy);
-        has_changed
     }
 
     /// The sessions that the ledger should have otherwise. They must be [`recorded`](Sessions::recorded) before the next.
@@ -269,7 +199,7 @@ impl Sessions {
     pub fn recorded(&mut self) {
         for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
             agent.recorded.clone_from(&agent.proposed);
-            self.due.insert(node.clone());
+            self.pending_orders.insert(node.clone());
         }
     }
 
@@ -277,21 +207,21 @@ impl Sessions {
     pub fn withdraw_proposal(&mut self) {
         for (node, agent) in self.agents.iter_mut().filter(|(_, agent)| agent.recorded != agent.proposed) {
             agent.proposed.clone_from(&agent.recorded);
-            self.due.insert(node.clone());
+            self.pending_orders.insert(node.clone());
         }
     }
 
     /// Updates the watchlist after [`assign`](Sessions::assign), and calls the idle agents on it.
-    pub fn watch(&mut self, decided: &Placements, standings: &[AddressState], now: Instant) {
+    pub fn update_watchlist(&mut self, decided: &Placements, states: &[AddressState], now: Instant) {
         let placed = decided.addresses.iter().filter_map(|it| match &it.place {
             Place::On(node) => Some(node),
             _ => None,
         });
-        let needed = placed.chain(standings.iter().filter_map(AddressState::node)).chain(self.witnesses.members());
+        let needed = placed.chain(states.iter().filter_map(AddressState::node)).chain(self.witnesses.members());
         self.watchlist.update(&self.agents, decided.nodes.len(), needed);
         for (node, agent) in &mut self.agents {
-            if self.watchlist.has(node) && agent.call(self.options.lease, now) {
-                self.due.insert(node.clone());
+            if self.watchlist.has(node) && agent.request_heartbeat(self.options.lease, now) {
+                self.pending_orders.insert(node.clone());
             }
         }
     }
@@ -309,17 +239,17 @@ impl Sessions {
         }
         let mut listings = Listings::new();
         if decided.addresses.iter().any(|it| matches!(it.place, Place::Static(_))) {
-            for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.carries()) {
+            for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.may_host_ips()) {
                 agent.own_addresses.iter().for_each(|it| listings.entry(*it).or_default().push((node, agent)));
             }
         }
-        let mut told = HashMap::<Name, BTreeMap<_, _>>::new();
+        let mut assignments = HashMap::<Name, BTreeMap<_, _>>::new();
         let remedy = &self.remedy;
         let silence = |node: &Name| {
             self.overdue.contains(node).then(|| format!("the agent on Node {node} is unresponsive, and {remedy}"))
         };
         let stand = |it: &Item| {
-            if let Some(node) = self.keep_inherited(it, decided, holders.get(&it.address), &mut told) {
+            if let Some(node) = self.keep_inherited(it, decided, holders.get(&it.address), &mut assignments) {
                 let reported = self.agents[node].carried.get(&it.address);
                 return Ok(hosting_state(it.address, node, reported, silence(node)));
             }
@@ -330,10 +260,10 @@ impl Sessions {
                 let realised = v1::CarriedAddress { realised: true, ..Default::default() };
                 return Ok(hosting_state(it.address, node, Some(&realised), silence(node)));
             }
-            if !agent.was_told(it.address, it.assignment.epoch) {
+            if !agent.was_assigned(it.address, it.assignment.epoch) {
                 let other = holders.get(&it.address).into_iter().flatten().copied().find(|holder| *holder != node);
                 match other.or(unknown) {
-                    _ if !agent.takes() || !agent.is_awake() => {
+                    _ if !agent.accepts_new_ips() || !agent.is_awake() => {
                         return waiting(silence(node).as_deref().unwrap_or("its agent is not ready"));
                     }
                     Some(other) => {
@@ -345,20 +275,20 @@ impl Sessions {
                     None => {}
                 }
             }
-            told.entry(node.clone()).or_default().entry(it.address).or_insert_with(|| it.assignment.clone());
+            assignments.entry(node.clone()).or_default().entry(it.address).or_insert_with(|| it.assignment.clone());
             let is_current = |reported: &&v1::CarriedAddress| {
                 reported.epoch == it.assignment.epoch || agent.inherited.contains_key(&it.address)
             };
             Ok(hosting_state(it.address, node, agent.carried.get(&it.address).filter(is_current), silence(node)))
         };
-        let standings = decided.addresses.iter().map(stand).map(|it| it.unwrap_or_else(|untold| untold)).collect();
+        let states = decided.addresses.iter().map(stand).map(|it| it.unwrap_or_else(|untold| untold)).collect();
         for (node, agent) in &mut self.agents {
-            let told = told.remove(node).unwrap_or_default();
+            let assignments = assignments.remove(node).unwrap_or_default();
             let hand_overs =
-                told.keys().filter_map(|address| self.hand_overs.remove(address)).map(|(_, it)| it).collect();
-            agent.tell(told, hand_overs);
+                assignments.keys().filter_map(|address| self.hand_overs.remove(address)).map(|(_, it)| it).collect();
+            agent.set_assignments(assignments, hand_overs);
         }
-        standings
+        states
     }
 
     /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and returns that Node.
@@ -369,11 +299,11 @@ impl Sessions {
         it: &Item,
         decided: &Placements,
         holders: Option<&Vec<&'a Name>>,
-        told: &mut HashMap<Name, BTreeMap<IpAddr, v1::Assignment>>,
+        assignments: &mut HashMap<Name, BTreeMap<IpAddr, v1::Assignment>>,
     ) -> Option<&'a Name> {
         let pool = it.pool.as_ref().filter(|_| self.is_recovering && !matches!(it.place, Place::Refused(_)))?;
         let has_placement = |agent: &Agent| {
-            !agent.inherited.contains_key(&it.address) && agent.was_told(it.address, it.assignment.epoch)
+            !agent.inherited.contains_key(&it.address) && agent.was_assigned(it.address, it.assignment.epoch)
         };
         if holders?.iter().any(|node| has_placement(&self.agents[*node])) {
             return None;
@@ -381,11 +311,15 @@ impl Sessions {
         let mut host = None;
         for &node in holders? {
             let agent = &self.agents[node];
-            let inherited = agent.inherited.get(&it.address).filter(|_| agent.carries() && decided.selects(pool, node));
+            let inherited =
+                agent.inherited.get(&it.address).filter(|_| agent.may_host_ips() && decided.selects(pool, node));
             let Some(&epoch) = inherited else { continue };
             let is_placed_here = matches!(&it.place, Place::On(placed) if placed == node);
             let epoch = if is_placed_here { it.assignment.epoch } else { epoch };
-            told.entry(node.clone()).or_default().insert(it.address, v1::Assignment { epoch, ..it.assignment.clone() });
+            assignments
+                .entry(node.clone())
+                .or_default()
+                .insert(it.address, v1::Assignment { epoch, ..it.assignment.clone() });
             host = host.filter(|_| !is_placed_here).or(Some(node));
         }
         host
@@ -403,7 +337,7 @@ impl Sessions {
             Place::Nowhere => Err(AddressState::Unplaced),
             Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
             Place::On(node) => match self.agents.get(node) {
-                Some(agent) if agent.carries() => Ok((node, agent)),
+                Some(agent) if agent.may_host_ips() => Ok((node, agent)),
                 Some(agent) if agent.state() == Some(&SessionState::Vanished) => Err(AddressState::Blocked(format!(
                     "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
                      failed, run `holdfast drain {node}`"

@@ -5,22 +5,13 @@ use std::net::IpAddr;
 use holdfast_api::v1;
 use holdfast_bridge::gateway::PodSelection;
 use holdfast_statemachine::Name;
-use holdfast_statemachine::attachment::PutAgent;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
+use crate::messages::Hello;
+
 /// The sending half of one agent's stream. Messages are boxed, because a channel allocates its slots 32 at a time.
 pub type Responses = mpsc::Sender<Result<Box<v1::SessionResponse>, Status>>;
-
-/// An agent has opened a stream.
-pub struct Hello {
-    /// The identity that the agent claims.
-    pub agent: PutAgent,
-    /// Its Pod, if its token names one.
-    pub pod_uid: Option<String>,
-    /// False if the stream was opened while this replica was still waiting to become the leader.
-    pub is_fresh: bool,
-}
 
 /// What the gRPC service passes to the [`Term`](crate::Term). A question is answered with `None` until the leader
 /// knows enough.

@@ -24,7 +24,7 @@ pub struct Sent {
 
 impl Sent {
     /// Takes `NodeReport.topology_digests`.
-    pub fn hear(&mut self, digests: &[u64]) {
+    pub fn handle_report(&mut self, digests: &[u64]) {
         if self.digests.is_empty() {
             self.digests.extend(digests.iter().take(PARTS));
         }
@@ -95,7 +95,7 @@ mod tests {
     /// A new leader sends its topology on a new stream. Returns the number of parts, and what the agent makes of them.
     fn connect(agent: &mut Parts, whole: v1::Topology, portion: Portion) -> (usize, Option<v1::Topology>) {
         let (mut leader, mut sent, mut parts, mut joined) = (Topology::default(), Sent::default(), 0, None);
-        sent.hear(&agent.digests());
+        sent.handle_report(&agent.digests());
         assert!(leader.set(whole));
         while leader.has_unsent(&sent) {
             assert!(leader.holds_routes_back(&sent) && joined.is_none());

@@ -8,32 +8,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use holdfast_api::topology::spread;
 use holdfast_statemachine::Name;
 
 use crate::lease::Agent;
 
-/// How many agents are sampled to detect a mass failure. A failure of 10 % of the Nodes is detected 99 % of the time.
-const SAMPLE: usize = 64;
+/// In a cluster of no more Nodes, every agent is watched.
+pub const SMALL_CLUSTER: usize = 64;
 /// The least time between two roll calls. Otherwise heartbeats that are late under load would cause ever more load.
 const ROLL_CALL_PAUSE: Duration = Duration::from_secs(5);
 
 pub struct Watchlist {
-    /// In a cluster of no more Nodes than this, every agent is watched.
-    pub sample: usize,
+    small_cluster: usize,
     /// `None` stands for all.
     watched: Option<BTreeSet<Name>>,
     /// When all idle agents were last called.
     called: Option<Instant>,
 }
 
-impl Default for Watchlist {
-    fn default() -> Watchlist {
-        Watchlist { sample: SAMPLE, watched: None, called: None }
-    }
-}
-
 impl Watchlist {
+    pub fn new(small_cluster: usize) -> Watchlist {
+        Watchlist { small_cluster, watched: None, called: None }
+    }
+
     pub fn has(&self, node: &Name) -> bool {
         self.watched.as_ref().is_none_or(|watched| watched.contains(node))
     }
@@ -43,41 +39,34 @@ impl Watchlist {
         self.watched.as_ref()
     }
 
-    /// Watches the `needed` Nodes, those that hold an IP, and the sample. The cluster has `nodes` Nodes.
+    /// Watches the `needed` Nodes, and those that hold an IP. The cluster has `nodes` Nodes.
     pub fn update<'a>(
         &mut self,
         agents: &'a BTreeMap<Name, Agent>,
         nodes: usize,
         needed: impl Iterator<Item = &'a Name>,
     ) {
-        self.watched = (nodes.max(agents.len()) > self.sample).then(|| {
-            // A hash makes the sample independent of racks and zones, and gives every leader the same one.
-            let mut sample: Vec<_> =
-                agents.iter().filter(|(_, it)| it.is_active()).map(|(node, _)| (spread(node), node)).collect();
-            sample.sort_unstable();
-            let sample = sample.into_iter().take(self.sample).map(|(_, node)| node);
+        self.watched = (nodes.max(agents.len()) > self.small_cluster).then(|| {
             let holders = agents.iter().filter(|(_, it)| it.may_hold.as_ref().is_some_and(|held| !held.is_empty()));
-            needed.chain(sample).chain(holders.map(|(node, _)| node)).cloned().collect()
+            needed.chain(holders.map(|(node, _)| node)).cloned().collect()
         });
     }
 
     /// Whether all idle agents are to be called now, because more of them may have failed.
     ///
     /// Then the share of silent agents is known before a lease ends, and no IP is moved from one dead Node to the next.
-    /// The failure of a Node that hosts IPs says nothing about the idle ones, and so costs no work for each of them.
+    /// The failure of a few watched Nodes says nothing about the idle ones, and so costs no work for each of them.
     pub fn begins_roll_call(&mut self, agents: &BTreeMap<Name, Agent>, lease: Duration, now: Instant) -> bool {
         if self.called.is_some_and(|at| now < at + ROLL_CALL_PAUSE) {
             return false;
         }
         let is_new_suspect = |it: &&Agent| {
-            it.is_active()
-                && it.holds_nothing()
-                && it.suspect_at(lease) <= now
-                && self.called.is_none_or(|at| it.silent_since(lease) > at)
+            it.is_active() && it.suspect_at(lease) <= now && self.called.is_none_or(|at| it.silent_since(lease) > at)
         };
         let suspects: Vec<_> =
             self.watched.iter().flatten().filter_map(|node| agents.get(node)).filter(is_new_suspect).collect();
-        let begins = suspects.len() >= 2 || suspects.iter().any(|it| !it.is_awake());
+        let many = self.watched.as_ref().map_or(0, |all| all.len() / 20).max(2);
+        let begins = suspects.len() >= many || suspects.iter().any(|it| !it.is_awake());
         if begins {
             self.called = Some(now);
         }

@@ -127,8 +127,19 @@ impl WitnessSets {
         self.testimonies.entry(node.clone()).and_modify(|it| it.is_open = false);
     }
 
+    pub fn forget_deleted_nodes(&mut self, decided: &Placements) {
+        self.testimonies.retain(|node, it| it.is_open || decided.nodes.contains_key(node));
+        self.identities.retain(|node, _| decided.nodes.contains_key(node));
+    }
+
     /// Takes the part of a heartbeat.
-    pub fn hear(&mut self, node: &Name, identity: &Identity, mut report: Option<v1::WitnessReport>, now: Instant) {
+    pub fn handle_report(
+        &mut self,
+        node: &Name,
+        identity: &Identity,
+        mut report: Option<v1::WitnessReport>,
+        now: Instant,
+    ) {
         let sets = report.as_mut().map(|it| std::mem::take(&mut it.sets)).unwrap_or_default();
         self.learn_sets(node, sets.iter().filter_map(from_message).collect(), now);
         let longest = self.sets.iter().map(longest_lease).max().unwrap_or_default();
@@ -210,11 +221,11 @@ impl WitnessSets {
         let gone = members.filter(|(set, it)| is_gone(set, it)).map(|(set, it)| (set.generation, it.node.clone()));
         self.gone = gone.map(|key| (key.clone(), self.gone.get(&key).copied().unwrap_or(now))).collect();
         self.excluded = self.members().filter(|node| is_excluded(node)).cloned().collect();
-        self.testimonies.retain(|node, it| it.is_open || decided.nodes.contains_key(node));
-        self.identities.retain(|node, _| decided.nodes.contains_key(node));
         let earliest_confirmation = self.changed.max(granted_end);
         self.earliest_confirmation = earliest_confirmation;
-        let is_cleared = self.is_in_doubt && self.have_cleared(earliest_confirmation, now);
+        // Only an agent can tell of a set that is newer than the backup.
+        let is_cleared =
+            self.is_in_doubt && !self.testimonies.is_empty() && self.have_cleared(earliest_confirmation, now);
         self.is_in_doubt &= !is_cleared;
         let doubted = (self.is_in_doubt && now >= earliest_confirmation).then_some(earliest_confirmation);
         self.needed = overdue.max(doubted).map(|it| it.max(self.changed));

@@ -57,7 +57,7 @@ pub fn raise_open_files() {
 
 #[test]
 fn only_the_open_file_limit_bounds_the_agents() {
-    // An agent has one connection for IPAM, and one for the Egress gateway.
+    // An agent of 0.2.0 has one connection for IPAM, and one for the Egress gateway.
     assert!(Limits::api_with(16_384).authenticated > 2 * 5_000);
     assert_eq!(Limits::api_with(524_288).authenticated, 524_288 - RESERVED - ANONYMOUS_MAX);
     assert_eq!(Limits::api_with(128), Limits { anonymous: 16, timeout: AUTHENTICATE, authenticated: 48 });

@@ -67,17 +67,16 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
     let (machine, boot) = (Claim::take(&data_dir, "machine")?, Claim::take(&run_dir, "boot")?);
     let agent = AgentId { node, machine: machine.id.clone() + &hardware(), boot: boot.id.clone() };
     let (node, directory) = (agent.node.clone(), Directory(data_dir));
+    let group = Arc::new(Controller::new(replicas, agent)?);
     let cold_start = || ColdStart::open(node.clone(), directory.clone());
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
         let give_up = std::future::ready(Duration::ZERO);
-        egress::run(options, replicas.clone(), agent.clone(), run_dir.clone(), cold_start()?, Arc::default(), give_up)
-            .await?;
+        egress::run(options, group.clone(), run_dir.clone(), cold_start()?, Arc::default(), give_up).await?;
         egress::cleanup(&run_dir)?;
     }
     if gateway.is_none() {
         ColdStart::forget(&directory)?;
     }
-    let group = Arc::new(Controller::new(replicas.clone(), agent.clone())?);
     let journal = Arc::new(Journal::open(directory.clone(), boot.id.clone())?);
     let health = Arc::new(Health::new(journal.clone(), gateway.as_ref().map(|_| Arc::default())));
     let (socket, bell) = (journal.directory.socket(), journal.directory.bell());
@@ -105,11 +104,11 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
             stop.await;
             last_lease
         };
-        egress::run(options, replicas, agent, run_dir, cold_start()?, state, stop).await
+        egress::run(options, group.clone(), run_dir, cold_start()?, state, stop).await
     };
     // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
     let session = async {
-        JournalSync { group, journal, health, installation }.run(bell).await;
+        JournalSync { group: group.clone(), journal, health, installation }.run(bell).await;
         // A DaemonSet would start an agent again that has ended.
         std::future::pending().await
     };

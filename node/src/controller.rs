@@ -76,14 +76,14 @@ impl From<ClientError> for Undone {
 
 /// The controller client of one Node's agent.
 pub struct Controller {
-    replicas: Replicas,
-    agent: v1::AgentId,
+    pub replicas: Replicas,
+    pub agent: v1::AgentId,
     /// The token that was read last, and the client that shows it.
     client: Mutex<(Option<String>, Arc<Client>)>,
     /// The ledger's names for the containers of attachments: see [`holdfast_api::sandbox`]. After a restart they come
     /// from the first heartbeat, which precedes every Detach.
     names: Mutex<BTreeMap<AttachmentId, String>>,
-    /// `pause_ms` of the last heartbeat's answer. It is 0 if there was none.
+    /// `pause_ms` of the last answer to a heartbeat. It outlasts a failure, which may be due to overload.
     pause_ms: AtomicU32,
 }
 
@@ -104,7 +104,8 @@ impl Controller {
     pub fn refresh(&self) -> io::Result<()> {
         let token = self.replicas.token()?;
         if self.lock().0 != token {
-            *self.lock() = (token.clone(), self.replicas.client(token, HANDSHAKE)?);
+            let client = Client::clone(&self.client()).with_token(token.clone()).map_err(io::Error::other)?;
+            *self.lock() = (token, Arc::new(client));
         }
         let credentials = self.replicas.access.credentials.as_ref();
         credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))
@@ -122,9 +123,8 @@ impl Controller {
             recorded: expected.map(|it| it as u64),
             problems: problems.to_vec(),
         };
-        let answer = self.client().heartbeat(request).await;
-        self.pause_ms.store(answer.as_ref().map_or(0, |it| it.pause_ms), Ordering::Relaxed);
-        let answer = answer?;
+        let answer = self.client().heartbeat(request).await?;
+        self.pause_ms.store(answer.pause_ms, Ordering::Relaxed);
         let note_name = |(name, record): (String, Record)| {
             self.names().insert(record.add.id.clone(), name);
             record
@@ -184,7 +184,7 @@ impl Controller {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn client(&self) -> Arc<Client> {
+    pub fn client(&self) -> Arc<Client> {
         self.lock().1.clone()
     }
 

@@ -6,6 +6,7 @@ mod dry_run;
 mod error;
 mod sent;
 mod survey;
+mod target;
 mod watch;
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 pub use access::Access;
@@ -22,9 +23,9 @@ pub use dry_run::DryRun;
 pub use error::ClientError;
 use sent::{broke, failed_handshake, is_absent};
 pub use sent::{never_sent, with_causes};
+use target::Target;
 pub use watch::Watch;
 
-use crate::host::{EndpointUrl, HostPort};
 use crate::v1;
 use crate::v1::agent_client::AgentClient;
 use crate::v1::cluster_client::ClusterClient;
@@ -41,8 +42,6 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const DOUBLINGS_MAX: usize = 4;
 /// The timeout per endpoint in the first round, so that a hanging replica costs little. Later rounds allow more.
 const FIRST_ROUND: Duration = Duration::from_secs(5);
-/// A silent connection is pinged after this time, and closed if no answer comes for as long again.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// The largest answer that is accepted, in bytes. Pages are far smaller, but an explanation names every Node.
 const ANSWER_MAX: usize = 64 << 20;
 
@@ -75,17 +74,6 @@ impl Clone for Client {
             leader_may_hang: self.leader_may_hang.clone(),
         }
     }
-}
-
-/// An endpoint and its connection.
-#[derive(Debug)]
-struct Target {
-    /// As it was given.
-    name: String,
-    address: HostPort,
-    channel: Channel,
-    /// Whether its last call got a response, even an error.
-    responds: AtomicBool,
 }
 
 /// How to retry a call. While there is no leader, every replica says so, and a new one is elected within seconds. Calls
@@ -161,7 +149,7 @@ impl Client {
         access: &Access,
     ) -> Result<Client, ClientError> {
         let authorization = access.authorization()?;
-        let endpoints = endpoints.into_iter().map(|endpoint| connection(endpoint.as_ref(), access));
+        let endpoints = endpoints.into_iter().map(|endpoint| Target::new(endpoint.as_ref(), access));
         let endpoints = endpoints.collect::<Result<Arc<[_]>, _>>()?;
         if endpoints.is_empty() {
             return Err(ClientError::Endpoint { endpoint: String::new() });
@@ -182,6 +170,23 @@ impl Client {
     pub fn with_timeout(mut self, timeout: Duration) -> Client {
         self.timeout = timeout;
         self
+    }
+
+    /// Replaces the bearer token, and keeps the connections.
+    pub fn with_token(mut self, token: Option<String>) -> Result<Client, ClientError> {
+        self.access.token = token;
+        self.authorization = self.access.authorization()?;
+        Ok(self)
+    }
+
+    /// Makes this client and its clones close their connection to the first endpoint of `lender`, and use that of
+    /// `lender` until the result is dropped. Both must have the same certificates.
+    #[must_use]
+    pub fn borrow_connection(&self, lender: &Client) -> Arc<Channel> {
+        let lent = &lender.endpoints[0];
+        let channel = Arc::new(lent.channel(&lender.access));
+        self.endpoints.iter().filter(|it| it.name == lent.name).for_each(|it| it.borrow_channel(&channel));
+        channel
     }
 
     /// The endpoints, as given.
@@ -241,7 +246,7 @@ impl Client {
         &self,
         requests: impl futures::Stream<Item = v1::SessionRequest> + Send + 'static,
     ) -> Result<Streaming<v1::SessionResponse>, Status> {
-        Ok(gateway(self.endpoints[0].channel.clone()).session(self.request(requests)).await?.into_inner())
+        Ok(gateway(self.endpoints[0].channel(&self.access)).session(self.request(requests)).await?.into_inner())
     }
 
     fn request<Q>(&self, message: Q) -> Request<Q> {
@@ -260,7 +265,7 @@ impl Client {
         let mut request = self.request(v1::MemberListRequest {});
         request.set_timeout(timeout);
         let deadline = Instant::now() + timeout;
-        match cluster(endpoint.channel.clone()).member_list(request).await.map(Response::into_inner) {
+        match cluster(endpoint.channel(&self.access)).member_list(request).await.map(Response::into_inner) {
             Ok(members) => {
                 endpoint.responds.store(true, Ordering::Relaxed);
                 Ok(Some(members.cluster_id).filter(|id| !id.is_empty() && !members.items.is_empty()))
@@ -337,7 +342,7 @@ impl Client {
                         deadline.saturating_duration_since(Instant::now()),
                         others,
                     ));
-                    let status = match call(endpoint.channel.clone(), message).await {
+                    let status = match call(endpoint.channel(&self.access), message).await {
                         Ok(response) => {
                             endpoint.responds.store(true, Ordering::Relaxed);
                             self.preferred.store(at, Ordering::Relaxed);
@@ -475,24 +480,6 @@ fn gateway(channel: Channel) -> GatewayClient<Channel> {
 
 fn cluster(channel: Channel) -> ClusterClient<Channel> {
     ClusterClient::new(channel).max_decoding_message_size(ANSWER_MAX)
-}
-
-fn connection(endpoint: &str, access: &Access) -> Result<Target, ClientError> {
-    let bad = || ClientError::Endpoint { endpoint: endpoint.to_owned() };
-    let EndpointUrl { address, needs_tls, .. } = endpoint.parse().map_err(|_| bad())?;
-    if needs_tls && access.credentials.is_none() {
-        let allowed = "https only with a CA bundle (--certificate-authority)".to_owned();
-        return Err(ClientError::Invalid { field: "endpoints".to_owned(), value: endpoint.to_owned(), allowed });
-    }
-    // TLS is below the channel, so its scheme is always http.
-    let built = Endpoint::from_shared(format!("http://{address}")).map_err(|_| bad())?;
-    let built = built
-        .connect_timeout(access.open_timeout())
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(access.ping_after.unwrap_or(KEEP_ALIVE))
-        .keep_alive_timeout(KEEP_ALIVE)
-        .keep_alive_while_idle(true);
-    Ok(Target { name: endpoint.to_owned(), address, channel: access.channel(&built), responds: AtomicBool::new(false) })
 }
 
 fn attempt(status: &Status) -> Attempt {

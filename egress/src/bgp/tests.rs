@@ -1,5 +1,6 @@
 //! Tests of what the leader makes of the agents' BGP reports.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
@@ -42,7 +43,7 @@ fn placements() -> Placements {
 }
 
 /// The Node `new` has reported one session that is up and one that is down.
-fn heard(gateway: Arc<Gateway>) -> Bgp {
+fn heard(metrics: Metrics) -> Bgp {
     let peer = |address: &str, state: &str, error: &str| v1::BgpPeerStatus {
         address: address.to_owned(),
         asn: 65_000,
@@ -53,9 +54,9 @@ fn heard(gateway: Arc<Gateway>) -> Bgp {
     };
     let bgp_peers = vec![peer("10.0.0.1", "Established", ""), peer("10.0.0.2", "Connect", "refused")];
     let health = v1::NodeHealth { routed_pools: vec!["routed".to_owned()], bgp_peers, ..v1::NodeHealth::default() };
-    let mut bgp = Bgp::new(gateway);
-    assert!(bgp.hear(&"new".into(), &mut health.clone()));
-    assert!(!bgp.hear(&"new".into(), &mut health.clone()));
+    let mut bgp = Bgp::new(metrics);
+    assert!(bgp.handle_report(&"new".into(), &mut health.clone()));
+    assert!(!bgp.handle_report(&"new".into(), &mut health.clone()));
     bgp
 }
 
@@ -65,8 +66,8 @@ fn session(node: &str) -> v1::NodeSession {
 
 #[test]
 fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
-    let (gateway, mut registry) = (Arc::new(Gateway::new(OPTIONS)), Registry::default());
-    gateway.register(&mut registry);
+    let (metrics, mut registry) = (Metrics::default(), Registry::default());
+    metrics.register(&mut registry);
     let expect_count = |count: u8| {
         let mut text = String::new();
         encode(&mut text, &registry).expect("is written");
@@ -74,7 +75,7 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
             assert!(text.contains(&format!("gateway_bgp_peers{{state=\"{state}\"}} {count}\n")), "{text}");
         }
     };
-    let (mut bgp, decided) = (heard(gateway.clone()), placements());
+    let (mut bgp, decided) = (heard(metrics.clone()), placements());
     bgp.review(&decided, |_| true);
     expect_count(1);
     let mut sessions = [session("new"), session("old")];
@@ -87,20 +88,20 @@ fn sessions_are_shown_and_counted_until_their_agent_or_the_term_ends() {
     assert!(explained.paths[0].verdict.contains("1 of the Node's 2 BGP sessions"), "{explained:?}");
     drop(bgp);
     expect_count(0);
-    heard(gateway).review(&decided, |_| false);
+    heard(metrics).review(&decided, |_| false);
     expect_count(0);
 }
 
 #[test]
 fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
-    let (mut bgp, mut decided, now) = (heard(Arc::new(Gateway::new(OPTIONS))), placements(), Instant::now());
+    let (mut bgp, mut decided, now) = (heard(Metrics::default()), placements(), Instant::now());
     let needs = |bgp: &Bgp| bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps)).collect::<Needs>();
     // The only newer agent is lost, and its Node is deleted.
     decided.nodes.remove("new");
     assert!(!bgp.review(&decided, |_| false));
     let mut old = Agent::new(None, now);
-    old.open(Identity::default(), false);
-    old.hear(v1::NodeReport { lease: 1, ..v1::NodeReport::default() }, &OPTIONS, false, now);
+    old.open(Identity::default(), Duration::from_secs(3), false);
+    old.handle_report(v1::NodeReport { lease: 1, ..v1::NodeReport::default() }, &OPTIONS, false, now);
     let mut agents = BTreeMap::from([(Name::from("old"), old)]);
     let rows = exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now);
     assert_eq!(rows, [(Name::from("old"), BTreeSet::from([Name::from("routed")]))]);
@@ -116,7 +117,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
     decided.exclusions.extend(rows);
     agents.values_mut().for_each(Agent::close);
     assert!(exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now).is_empty());
-    assert!(bgp.hear(&"new".into(), &mut v1::NodeHealth::default()));
+    assert!(bgp.handle_report(&"new".into(), &mut v1::NodeHealth::default()));
     let rows = exclusions::changes(&decided, &agents, &Health::default(), &needs(&bgp), now);
     assert_eq!(rows, [(Name::from("old"), BTreeSet::new())]);
 }

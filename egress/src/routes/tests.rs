@@ -45,7 +45,7 @@ fn balanced(balance: Balance) -> HashMap<Name, Balance> {
 #[test]
 fn a_move_is_sent_to_the_node_of_the_pod_and_to_both_egress_nodes_alone() {
     let mut routes = Routes::default();
-    routes.begin_listing();
+    routes.set_all_pods([]);
     routes.set_pod(pod_ip(1), Some(pod("a", Some("e"), None)));
     let mut place = |node: &str| {
         routes.set_sources([("e".into(), vec![exit(1, node)])].into());
@@ -65,10 +65,7 @@ fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
     routes.set_exits(&"e".into(), vec![exit(1, "b")]);
     let blocks = |it: v1::NodeOrder| (it.all_routes, it.routes.iter().map(|it| it.port_block).collect::<Vec<_>>());
     assert_eq!(blocks(order(&mut routes, "b")), (false, vec![8]));
-    routes.begin_listing();
-    for number in [1, 2] {
-        routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
-    }
+    routes.set_all_pods([1, 2].map(|number| (pod_ip(number), pod("a", Some("e"), None))));
     assert_eq!(blocks(order(&mut routes, "b")), (true, vec![9, 8]));
 }
 
@@ -77,10 +74,7 @@ fn a_pod_keeps_its_address_if_its_node_reports_after_a_new_leader_has_chosen() {
     let mut routes = Routes::default();
     routes.set_balances(balanced(Balance::Spread), HashMap::new());
     routes.set_exits(&"e".into(), vec![exit(1, "b"), exit(2, "c")]);
-    routes.begin_listing();
-    for number in 0..2 {
-        routes.set_pod(pod_ip(number), Some(pod("a", Some("e"), None)));
-    }
+    routes.set_all_pods((0..2).map(|number| (pod_ip(number), pod("a", Some("e"), None))));
     assert_eq!(sources(&mut routes, 2), "12");
     let chosen = routes.route(pod_ip(0)).expect("it is a Pod");
     let used = v1::PodRoute { source: "192.0.2.2".to_owned(), egress_node: "c".to_owned(), port_block: 12, ..chosen };
@@ -167,7 +161,7 @@ struct World {
 }
 
 impl World {
-    fn tell(&self, routes: &mut Routes) {
+    fn set_assignments(&self, routes: &mut Routes) {
         routes.set_balances(EGRESSES.map(|(name, balance)| (name.into(), balance)).into(), self.zones.clone());
         routes.set_sources(self.sources.clone());
     }
@@ -231,13 +225,10 @@ impl World {
 
     fn elect(&mut self, lists_first: bool) -> Routes {
         let mut routes = Routes::default();
-        self.tell(&mut routes);
+        self.set_assignments(&mut routes);
         for is_listing in [lists_first, !lists_first] {
             if is_listing {
-                routes.begin_listing();
-                for (address, pod) in &self.pods {
-                    routes.set_pod(*address, Some(pod.clone()));
-                }
+                routes.set_all_pods(self.pods.iter().map(|(address, pod)| (*address, pod.clone())));
             } else {
                 for (node, has) in &self.agents {
                     routes.adopt(&Name::from(*node), has.values().cloned().collect());
@@ -284,7 +275,7 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
                 }
                 _ => routes = world.elect(at == 0),
             }
-            world.tell(&mut routes);
+            world.set_assignments(&mut routes);
             let repeated = world.deliver(&mut routes);
             assert!(repeated == 0 || !(4..9).contains(&step), "only what has changed is sent");
             world.check(&before);
@@ -301,10 +292,10 @@ fn an_orphan_keeps_the_egress_that_its_node_reports_and_is_dropped_while_nobody_
     for is_listed_first in [false, true] {
         let mut routes = Routes::default();
         let list = |routes: &mut Routes| {
-            routes.begin_listing();
-            for (number, node) in [(1, "a"), (2, "a"), (3, "c")] {
-                routes.set_pod(pod_ip(number), Some(PodAddress { is_orphan: true, ..pod(node, None, None) }));
-            }
+            routes.set_all_pods(
+                [(1, "a"), (2, "a"), (3, "c")]
+                    .map(|(number, node)| (pod_ip(number), PodAddress { is_orphan: true, ..pod(node, None, None) })),
+            );
         };
         if is_listed_first {
             list(&mut routes);

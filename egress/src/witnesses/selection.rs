@@ -27,7 +27,8 @@ impl WitnessSets {
             current.map_or(members.is_empty(), |it| self.are_own && it.members == members && it.lease == blank.lease)
         };
         let is_eligible = |it: &Witness| self.is_eligible(it, agents, decided) && !isolated.contains(&it.node);
-        if fits(&self.choose(decided, is_eligible)) {
+        let eligible = self.choose(decided, is_eligible);
+        if fits(&eligible) {
             return None;
         }
         // A member that is silent but not yet lost is no reason for a new set, but must not be in one.
@@ -37,6 +38,10 @@ impl WitnessSets {
             self.testimonies.get(node).is_some_and(|it| it.is_open && is_in_time(it))
         };
         let members = self.choose(decided, |it| is_eligible(it) && is_heard(&it.node));
+        // After a stall of the leader all are silent, and the set would be empty.
+        if members.len() < eligible.len() && !self.has_stopping_member(agents) {
+            return None;
+        }
         let generation = current.map_or(0, |it| it.generation.saturating_add(1)).max(blank.generation);
         (!fits(&members)).then_some(WitnessSet { generation, members, ..*blank })
     }

@@ -35,6 +35,12 @@ pub struct Pool {
 }
 
 impl DesiredState {
+    /// Whether an IP has passed to another Egress than a route names. A new leader sends assignments before it knows
+    /// the Pods. Egresses may share a static IP, and the routes of 0.1.0 name none.
+    pub fn is_reassigned(&self, source: IpAddr, egress: &str) -> bool {
+        !egress.is_empty() && self.assignments.get(&source).is_some_and(|it| it.epoch != 0 && it.egress != egress)
+    }
+
     pub fn add(&mut self, order: v1::NodeOrder) {
         if let Some(assignments) = order.assignments {
             self.assignments = by_address(assignments.items, |it| &it.address).collect();

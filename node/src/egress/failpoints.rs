@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use rustix::process::{Signal, getpid, kill_process};
 
 /// The directory in which a file `stop-at-STEP` stops the process at that step, once.
-#[derive(Clone)]
-pub struct Failpoints(pub PathBuf);
+#[derive(Clone, Default)]
+pub struct Failpoints(pub Option<PathBuf>);
 
 impl Failpoints {
     pub fn reach(&self, step: &str) {
-        if cfg!(debug_assertions) && std::fs::remove_file(self.0.join(format!("stop-at-{step}"))).is_ok() {
+        let Some(directory) = self.0.as_ref().filter(|_| cfg!(debug_assertions)) else { return };
+        if std::fs::remove_file(directory.join(format!("stop-at-{step}"))).is_ok() {
             kill_process(getpid(), Signal::STOP).expect("a process may signal itself");
             // Another thread may take the signal, and this one must not run on meanwhile.
             std::thread::sleep(std::time::Duration::from_millis(50));

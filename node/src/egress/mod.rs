@@ -20,9 +20,9 @@
 //! | `standing` | holds the status that the data plane reports |
 //! | `data_plane` | reconciles the kernel with the desired state |
 //! | `streams`, `witness` | connect to the leader, and renew leases without one |
-//! | `session` | renews the lease, and applies the leader's assignments |
+//! | `session`, `runtime` | the engine that renews the lease and applies the leader's orders, and its I/O |
 //! | `threads`, `cleanup` | start the gateway, and remove its kernel state |
-//! | `simulated` | runs the session without a kernel, for benchmarks |
+//! | `simulated` | runs the session without a kernel, for the simulation and benchmarks |
 
 mod advertiser;
 mod announce;
@@ -47,6 +47,7 @@ mod plan;
 mod probes;
 mod routing;
 mod ruleset;
+mod runtime;
 mod session;
 pub mod simulated;
 mod standing;

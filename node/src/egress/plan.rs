@@ -50,15 +50,21 @@ pub struct Pod<'a> {
 }
 
 impl<'a> Pod<'a> {
-    fn new(node: &str, address: IpAddr, route: &'a v1::PodRoute, exits: &BTreeMap<IpAddr, Exit>) -> Pod<'a> {
-        let verdict = |is_selected: bool, source: &str, egress_node: &str| match source.parse::<IpAddr>() {
+    fn new(
+        node: &str,
+        address: IpAddr,
+        route: &'a v1::PodRoute,
+        is_hosted_for: impl Fn(IpAddr, &str) -> bool,
+    ) -> Pod<'a> {
+        let verdict = |is_selected: bool, egress: &str, source: &str, egress_node: &str| match source.parse::<IpAddr>()
+        {
             _ if !is_selected => Verdict::Bypass,
             Ok(_) if egress_node != node => Verdict::Tunnel,
-            Ok(source) if exits.contains_key(&source) => Verdict::Snat(source),
+            Ok(source) if is_hosted_for(source, egress) => Verdict::Snat(source),
             _ => Verdict::Drop,
         };
         let rest = Path {
-            verdict: verdict(route.selected, &route.source, &route.egress_node),
+            verdict: verdict(route.selected, &route.egress, &route.source, &route.egress_node),
             egress: &route.egress,
             source: route.source.parse().ok(),
             egress_node: &route.egress_node,
@@ -67,7 +73,7 @@ impl<'a> Pod<'a> {
         };
         let prefixes = route.by_destination.iter().flat_map(|it| {
             let path = Path {
-                verdict: verdict(!it.egress.is_empty(), &it.source, &it.egress_node),
+                verdict: verdict(!it.egress.is_empty(), &it.egress, &it.source, &it.egress_node),
                 egress: &it.egress,
                 source: it.source.parse().ok(),
                 egress_node: &it.egress_node,
@@ -118,8 +124,12 @@ impl<'a> Plan<'a> {
         network: &'a Network,
         exits: BTreeMap<IpAddr, Exit>,
     ) -> Plan<'a> {
-        let pods =
-            orders.routes.iter().map(|(address, route)| (*address, Pod::new(node, *address, route, &exits))).collect();
+        let is_hosted_for = |source, egress: &str| exits.contains_key(&source) && !orders.is_reassigned(source, egress);
+        let pods = orders
+            .routes
+            .iter()
+            .map(|(address, route)| (*address, Pod::new(node, *address, route, is_hosted_for)))
+            .collect();
         let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
         let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
         let internal: Networks = internal.chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR"))).collect();

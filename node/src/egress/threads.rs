@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use holdfast_api::v1::AgentId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::advertiser::Advertiser;
@@ -13,14 +12,15 @@ use super::claims::Claims;
 use super::cold_start::ColdStart;
 use super::data_plane::{DataPlane, Event};
 use super::failpoints::Failpoints;
-use super::fence::Fence;
+use super::fence::{Fence, Writer};
 use super::options::GatewayOptions;
 use super::peers::Peers;
-use super::session::{Inputs, LeaderSession};
+use super::runtime::Runtime;
+use super::session::Session;
 use super::state::State;
-use super::streams::keep_open;
+use super::streams::open_streams;
 use super::witness::Witness;
-use crate::controller::Replicas;
+use crate::controller::Controller;
 use crate::netlink::network::Network;
 use crate::netlink::socket::Netlink;
 use crate::netlink::{monitor, neighbours};
@@ -28,29 +28,31 @@ use crate::netlink::{monitor, neighbours};
 /// Runs the gateway until `stop` names the lease that it is to leave behind, and the leader has answered that.
 pub async fn run(
     options: GatewayOptions,
-    replicas: Replicas,
-    agent: AgentId,
+    controller: Arc<Controller>,
     run_dir: PathBuf,
     cold_start: ColdStart,
     state: Arc<State>,
     stop: impl Future<Output = Duration>,
 ) -> io::Result<()> {
-    let (fence, written) = Fence::open(state.clone())?;
-    let witness = Witness::open(agent.node.clone(), run_dir.join("witnesses"), fence.is_inherited())?;
-    let ((to_plane, events), (to_session, standings)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let (heard, changed, check_fence) = (to_plane.clone(), to_plane.clone(), fence.checker());
+    let fence = Fence::open()?;
+    let ((to_writer, transactions), (results, from_writer)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let writer = Writer { netlink: Netlink::netfilter()?, state: state.clone(), results };
+    thread::Builder::new().name("fence".to_owned()).spawn(move || writer.run(&transactions))?;
+    let witness = Witness::open(controller.agent.node.clone(), run_dir.join("witnesses"), fence.is_inherited())?;
+    let ((to_plane, events), (to_session, from_plane)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let (heard, changed, check_fence) = (to_plane.clone(), to_plane.clone(), to_writer.clone());
     neighbours::listen(&move |address, mac| heard.send(Event::Heard(address, mac)).is_ok())?;
     monitor::listen(&move || {
-        check_fence();
+        drop(check_fence.send(None));
         changed.send(Event::KernelChanged).is_ok()
     })?;
     let peers_changed = to_plane.clone();
     let (advertiser, permits, advertising) =
         Advertiser::start(&options, &run_dir, &fence, move || drop(peers_changed.send(Event::KernelChanged)))?;
     let claims = Claims::inherit(fence.carried(), &Network::read(&Netlink::route()?)?, &options, advertiser);
-    let failpoints = Failpoints(run_dir);
+    let failpoints = Failpoints(Some(run_dir));
     let plane = DataPlane::open(
-        agent.node.clone(),
+        controller.agent.node.clone(),
         options.clone(),
         state.clone(),
         failpoints.clone(),
@@ -60,20 +62,18 @@ pub async fn run(
     )?;
     let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events))?;
     let ((tell_stop, told_stop), (tell_end, mut ended)) = (oneshot::channel(), oneshot::channel());
-    let orders = to_plane.clone();
+    let stop_plane = to_plane.clone();
     let session = async move {
-        let (welcomed, leaders) = mpsc::channel(1);
-        for endpoint in &replicas.endpoints {
-            let replica = Replicas { endpoints: vec![endpoint.clone()], ..replicas.clone() };
-            tokio::spawn(keep_open(replica, agent.clone(), welcomed.clone(), state.clone()));
-        }
-        let session = LeaderSession::new(options, fence, witness, Peers::open()?, orders, state, failpoints);
-        session.run(Inputs { leaders, standings, written, stop: told_stop }, permits).await
+        let (leaders, peers, stop) = (open_streams(&controller, &state), Peers::open()?, told_stop);
+        let session = Session::new(options, fence, witness, failpoints.clone(), rand::random(), Instant::now());
+        let runtime =
+            Runtime { leaders, peers, to_writer, from_writer, to_plane, from_plane, stop, permits, state, failpoints };
+        runtime.run(session).await
     };
     thread::Builder::new().name("session".to_owned()).spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let result = runtime.and_then(|runtime| runtime.block_on(session));
-        drop((to_plane.send(Event::Stop), plane.join(), advertising.join(), tell_end.send(result)));
+        drop((stop_plane.send(Event::Stop), plane.join(), advertising.join(), tell_end.send(result)));
     })?;
     let ended = tokio::select! {
         ended = &mut ended => ended,

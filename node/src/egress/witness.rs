@@ -27,10 +27,12 @@ struct Ballot {
     vouched: BTreeSet<String>,
 }
 
+/// Keeps a configuration for a successor in this boot.
+pub type SaveConfig = Box<dyn FnMut(&WitnessConfig) -> io::Result<()> + Send>;
+
 pub struct Witness {
     node: String,
-    /// Keeps the configuration for a successor in this boot.
-    file: PathBuf,
+    save: SaveConfig,
     config: WitnessConfig,
     ballot: Option<Ballot>,
     vouches: u64,
@@ -38,21 +40,37 @@ pub struct Witness {
     vouched: HashMap<String, Instant>,
     /// Since when and until when a leader's grants count as uninterrupted.
     led: Option<(Instant, Instant)>,
+    /// Whether the last grant said that the leader accepts no stream now. To other Nodes, that is an outage.
+    is_leader_busy: bool,
 }
 
 impl Witness {
+    /// `config` is the last one that an agent has saved in this boot.
+    pub fn new(node: String, config: WitnessConfig, save: SaveConfig) -> Witness {
+        Witness {
+            node,
+            save,
+            config,
+            ballot: None,
+            vouches: 0,
+            vouched: HashMap::new(),
+            led: None,
+            is_leader_busy: false,
+        }
+    }
+
     /// `is_stale`: an agent without witnesses has run since the file was written, so the leader counts on it no more.
     pub fn open(node: String, file: PathBuf, is_stale: bool) -> io::Result<Witness> {
         if is_stale {
             files::remove(&file)?;
         }
         let config = fs::read(&file).ok().and_then(|bytes| WitnessConfig::decode(&*bytes).ok()).unwrap_or_default();
-        Ok(Witness { node, file, config, ballot: None, vouches: 0, vouched: HashMap::new(), led: None })
+        Ok(Witness::new(node, config, Box::new(move |it| files::put(&file, &it.encode_to_vec(), 0o600).map(drop))))
     }
 
     pub fn configure(&mut self, config: WitnessConfig) -> io::Result<()> {
         if config.sets.last().is_some_and(|set| set.generation >= self.generation()) {
-            files::put(&self.file, &config.encode_to_vec(), 0o600)?;
+            (self.save)(&config)?;
             (self.config, self.ballot) = (config, None);
         }
         Ok(())
@@ -80,9 +98,9 @@ impl Witness {
     }
 
     /// A leader has granted a lease of this length. It counts as gone after a third of that.
-    pub fn note_grant(&mut self, lease: Duration, now: Instant) {
+    pub fn note_grant(&mut self, lease: Duration, is_leader_busy: bool, now: Instant) {
         let since = self.led.filter(|_| self.has_leader(now)).map_or(now, |(since, _)| since);
-        self.led = Some((since, now + lease / 3));
+        (self.led, self.is_leader_busy) = (Some((since, now + lease / 3)), is_leader_busy);
     }
 
     pub fn has_leader(&self, now: Instant) -> bool {
@@ -90,8 +108,7 @@ impl Witness {
     }
 
     /// The requests for a lease that is armed already, each with its witness.
-    pub fn ask(&mut self, lease: u32, length: Duration) -> Vec<(String, PeerMessage)> {
-        let nonce = rand::random();
+    pub fn ask(&mut self, lease: u32, length: Duration, nonce: u64) -> Vec<(String, PeerMessage)> {
         self.ballot = (Some(length) <= self.lease()).then(|| Ballot { nonce, lease, vouched: BTreeSet::new() });
         let keys = self.config.keys.iter().filter(|_| self.ballot.is_some());
         keys.map(|(witness, key)| (witness.clone(), self.signed(Kind::Ask, nonce, key))).collect()
@@ -103,7 +120,7 @@ impl Witness {
         let lease = self.lease()?;
         let goes_on = self.led.is_some_and(|(since, _)| now < since + GRACE)
             && self.vouched.get(&request.node).is_some_and(|at| now < *at + lease);
-        if !is_signed(request, &key) || (self.has_leader(now) && !goes_on) {
+        if !is_signed(request, &key) || (self.has_leader(now) && !self.is_leader_busy && !goes_on) {
             return None;
         }
         self.vouches += 1;
@@ -146,12 +163,12 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
         agent
     };
     let (mut holder, mut a, mut b, mut c) = (open("holder", 1), open("a", 1), open("b", 1), open("c", 2));
-    let earlier: HashMap<_, _> = holder.ask(6, lease).into_iter().collect();
-    let asks: HashMap<_, _> = holder.ask(7, lease).into_iter().collect();
+    let earlier: HashMap<_, _> = holder.ask(6, lease, 1).into_iter().collect();
+    let asks: HashMap<_, _> = holder.ask(7, lease, 2).into_iter().collect();
     assert_eq!(open("c", 1).generation(), 2, "a successor does not return to an earlier set");
     assert_eq!(c.vouch(&asks["c"], now), None, "it has left the set");
     assert_eq!(a.vouch(&asks["b"], now), None, "it is signed for another witness");
-    b.note_grant(lease, now);
+    b.note_grant(lease, false, now);
     assert_eq!(b.vouch(&asks["b"], now), None, "it has a leader");
 
     let vouch = a.vouch(&asks["a"], now).expect("it has no leader");
@@ -159,5 +176,5 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
     let stale = b.vouch(&earlier["b"], now + lease).expect("its leader is gone");
     assert_eq!([&vouch, &vouch, &forged, &stale].map(|it| holder.count(it)), [None; 4]);
     assert_eq!(b.vouch(&asks["b"], now + lease).and_then(|it| holder.count(&it)), Some(7));
-    assert_eq!((a.vouches(), b.vouches(), holder.ask(8, lease * 2).len()), (1, 2, 0));
+    assert_eq!((a.vouches(), b.vouches(), holder.ask(8, lease * 2, 3).len()), (1, 2, 0));
 }

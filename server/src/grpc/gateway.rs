@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::stream::{BoxStream, TryStreamExt};
 use holdfast_api::v1::{self, gateway_server, session_request};
-use holdfast_egress::{Event, Gateway, Hello, Responses, Term, record};
+use holdfast_egress::{Event, Gateway, Hello, Responses, Term, may_serve_agents, record};
 use holdfast_raft::Node;
 use holdfast_statemachine::session::{Liveness, PutSessions};
 use holdfast_statemachine::{Action, Ledger, Mode};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::agents::{check_node_uid, identify};
+use super::agents::identify;
 use super::status::{invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
@@ -60,7 +60,7 @@ impl GatewayService {
 
     /// Asks the task of the term.
     async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<Option<T>>) -> Event) -> Result<T, Status> {
-        if !self.node.read(is_adopted) {
+        if !self.node.read(may_serve_agents) {
             return Err(unavailable("the gateway waits for the import of existing allocations", None));
         }
         let term = self.leading.borrow().clone().ok_or_else(|| unavailable("this replica is not the leader", None))?;
@@ -106,30 +106,24 @@ async fn lead(node: Node, gateway: Option<Arc<Gateway>>, leading: watch::Sender<
         };
         tokio::select! {
             () = work => {}
-            () = until_over => gateway.iter().for_each(|gateway| gateway.count(&[], &[])),
+            () = until_over => {}
         }
     }
 }
 
-/// Until its import ends, a restored ledger has the Egresses of its backup. The agents go on as without a leader.
 async fn await_adoption(node: &Node) {
     let mut revisions = node.subscribe();
-    while !node.read(is_adopted) {
+    while !node.read(may_serve_agents) {
         if revisions.changed().await.is_err() {
             return std::future::pending().await;
         }
     }
 }
 
-fn is_adopted(ledger: &Ledger) -> bool {
-    ledger.tables().adoption().is_some_and(|row| row.complete)
-}
-
 /// Waits until this replica leads, and then passes on what the agent sends.
 async fn relay(
     mut leading: watch::Receiver<Leading>,
     hello: Hello,
-    check: impl FnOnce() -> Result<(), Status>,
     mut requests: Streaming<v1::SessionRequest>,
     responses: Responses,
 ) -> Option<()> {
@@ -137,9 +131,6 @@ async fn relay(
         term = leading.wait_for(Option::is_some) => term.ok()?.clone()?,
         () = responses.closed() => return None,
     };
-    if let Err(refusal) = check() {
-        return responses.send(Err(refusal)).await.ok();
-    }
     let (node, stream, is_open) = (hello.agent.node.clone(), rand::random(), responses.downgrade());
     term.send(Event::Opened { hello, stream, responses }).await.ok()?;
     loop {
@@ -193,15 +184,13 @@ impl gateway_server::Gateway for GatewayService {
             Audit::begin(caller.clone(), "Session", vec![format!("Node {}", agent.node)]).end(["opened"], None);
         }
         let (responses, unsent) = mpsc::channel(ORDERS_MAX);
-        let (node, name) = (self.node.clone(), agent.node.clone());
-        let hello = Hello { agent, pod_uid: caller.pod_uid.clone(), is_fresh: self.leading.borrow().is_some() };
-        tokio::spawn(relay(
-            self.leading.clone(),
-            hello,
-            move || check_node_uid(&node, &caller, &name),
-            requests,
-            responses,
-        ));
+        let hello = Hello {
+            agent,
+            pod_uid: caller.pod_uid.clone(),
+            node_uid: caller.node_uid.clone(),
+            is_fresh: self.leading.borrow().is_some(),
+        };
+        tokio::spawn(relay(self.leading.clone(), hello, requests, responses));
         let responses: Self::SessionStream = Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
         Ok(Response::new(responses))
     }

@@ -111,7 +111,7 @@ async fn serve_node(
     let (bridged, gateway) = kubernetes.as_ref().map(|it| (it.mode, it.gateway.clone())).unzip();
     let threads = gateway.iter().flatten().next().map(|_| Threads::start("gateway", 1)).transpose()?;
     let (gateway, leading) = GatewayService::new(node.clone(), bridged, gateway.flatten());
-    // A new leader computes the routes of all Pods at once.
+    // No other task may delay the renewal of leases.
     let leading = async { if let Some(threads) = &threads { threads.run(leading).await } else { leading.await } };
     let more = |routes: Routes| routes.add_service(peers).add_service(agents).add_service(GatewayServer::new(gateway));
     // The streams of agents never end by themselves. They end with `leading`.

@@ -54,6 +54,8 @@ pub use key::{decode_key, encode_key};
 pub use kind_digests::KindDigests;
 pub use meta::{Extent, Meta};
 pub use open::{Opened, Options, SetAside};
+#[doc(hidden)]
+pub use restored::restored_rows;
 pub use row_digests::RowDigests;
 pub use scan::SnapshotScan;
 pub use trail::{Coverage, Gap, Tenant};

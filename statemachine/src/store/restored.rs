@@ -65,8 +65,8 @@ impl Store {
     }
 }
 
-/// The rows in the order of their keys. The clock is among them even if nothing was ever applied.
-fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
+/// The rows of a ledger after its restore at `revision`, in the order of their keys. The clock is always among them.
+pub fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
     let restored = |row: Row| match row {
         Row::Placement(row) => Row::Placement(PlacementRow { stamp: Stamp { revision, ..row.stamp }, ..row }),
         Row::Adoption(row) => {

@@ -24,6 +24,8 @@ struct Arming {
 
 /// The sets `armed` and `granted`.
 pub trait Slots: Send {
+    /// The clock of the kernel's timers.
+    fn now(&self) -> Instant;
     fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()>;
     /// What is left of each timer, and the slots that have a grant.
     fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)>;
@@ -35,6 +37,10 @@ struct Nftables {
 }
 
 impl Slots for Nftables {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
     fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
         self.socket.send([0; 6], &command.frame(secret, slot))
     }
@@ -73,14 +79,14 @@ impl Leases {
     /// Starts the timer of a lease that lets nothing through yet, and returns its key.
     pub fn arm(&mut self, secret: &Secret, length: Duration, is_for_restart: bool) -> io::Result<u32> {
         // A burst of reports shares an arming, or it would use up the slots before the first answer comes.
-        let is_recent = |it: &&Arming| it.at.elapsed() < length / 12;
+        let is_recent = |it: &&Arming| self.slots.now() - it.at < length / 12;
         let mut same = self.armings.values().filter(|it| (it.length, it.is_for_restart) == (length, is_for_restart));
         if let Some(recent) = same.find(is_recent) {
             return Ok(recent.key);
         }
         let age = |slot: &u32| self.armings.get(slot).map(|it| (it.is_for_restart, it.key));
         let slot = SLOTS.filter(|slot| !self.granted.contains(slot)).min_by_key(age).unwrap_or_default();
-        let (at, command) = (Instant::now(), if is_for_restart { Command::ArmForRestart } else { Command::Arm });
+        let (at, command) = (self.slots.now(), if is_for_restart { Command::ArmForRestart } else { Command::Arm });
         self.armings.remove(&slot);
         self.slots.command(secret, command, slot)?;
         if self.read()?.get(&slot).is_none_or(|left| *left > length + TICK) || self.granted.contains(&slot) {
@@ -118,7 +124,7 @@ impl Leases {
 
     /// Returns what is left of each timer.
     fn read(&mut self) -> io::Result<BTreeMap<u32, Duration>> {
-        let now = Instant::now();
+        let now = self.slots.now();
         let (armed, granted) = self.slots.read()?;
         self.granted = granted;
         let end = self.granted.iter().filter_map(|slot| now.checked_add(*armed.get(slot)?)).max();

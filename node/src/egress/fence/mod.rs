@@ -12,37 +12,32 @@ mod rules;
 pub mod simulated;
 mod writer;
 
-use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::io;
 use std::time::Instant;
-use std::{io, thread};
-
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 #[cfg(test)]
 pub use self::rules::grants;
 pub use self::rules::{Epochs, Lengths, TABLE, checks, closed, is_hooked, is_of_grants};
-pub use self::writer::Written;
+pub use self::writer::{Wanted, Writer, Written};
 
 use self::leases::Leases;
 use self::rules::{Command, INHERITED};
-use self::writer::{Wanted, Writer};
-use super::state::State;
 use crate::netlink::nft::{Present, Value};
 use crate::netlink::socket::Netlink;
 
 pub struct Fence {
     leases: Leases,
-    writer: Sender<Option<Wanted>>,
     wanted: Wanted,
+    /// The serial of the last transaction that was taken.
+    requested: u64,
     written: Option<Written>,
     /// All that the kernel has in `carried`, or may yet get by a transaction that is under way.
     open: Epochs,
 }
 
 impl Fence {
-    /// Reads what a predecessor has left, and changes nothing. The results are for [`Fence::note_written`].
-    pub fn open(state: Arc<State>) -> io::Result<(Fence, UnboundedReceiver<io::Result<Written>>)> {
+    /// Reads what a predecessor has left, and changes nothing.
+    pub fn open() -> io::Result<Fence> {
         let netlink = Netlink::netfilter()?;
         let present = Present::read(&netlink, TABLE)?;
         let epoch = |value: &Value| match value {
@@ -51,19 +46,17 @@ impl Fence {
         };
         let open: Epochs =
             present.addresses("carried").map(|(address, it)| (address, epoch(it).unwrap_or(0))).collect();
-        let keeps_inherited = present.has_set(INHERITED);
-        let wanted = Wanted { serial: 0, carried: open.clone(), lengths: None, keeps_inherited };
-        let ((writer, requests), (results, written)) = (channel(), unbounded_channel());
-        thread::Builder::new()
-            .name("fence".to_owned())
-            .spawn(move || Writer { netlink, state, results }.run(&requests))?;
-        Ok((Fence { leases: Leases::open()?, writer, wanted, written: None, open }, written))
+        Ok(Fence::inherit(Leases::open()?, open, present.has_set(INHERITED)))
     }
 
-    /// Makes the writer compare the kernel with what is wanted, whenever it is called.
-    pub fn checker(&self) -> impl Fn() + Clone + Send + use<> {
-        let writer = self.writer.clone();
-        move || drop(writer.send(None))
+    fn inherit(leases: Leases, open: Epochs, keeps_inherited: bool) -> Fence {
+        let wanted = Wanted { serial: 0, carried: open.clone(), lengths: None, keeps_inherited };
+        Fence { leases, wanted, requested: 0, written: None, open }
+    }
+
+    /// The next transaction, if anything has changed. Its result is for [`Fence::note_written`].
+    pub fn take_transaction(&mut self) -> Option<Wanted> {
+        (std::mem::replace(&mut self.requested, self.wanted.serial) != self.wanted.serial).then(|| self.wanted.clone())
     }
 
     /// All that it may let through.
@@ -154,7 +147,5 @@ impl Fence {
 
     fn write(&mut self) {
         self.wanted.serial += 1;
-        // The session notices a writer that has ended.
-        drop(self.writer.send(Some(self.wanted.clone())));
     }
 }

@@ -2,68 +2,73 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::mpsc::{Receiver, channel};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::Fence;
 use super::leases::{Leases, Slots};
 use super::rules::{Command, Epochs, Lengths, Secret};
 use super::writer::{Wanted, Written};
 
-pub struct Kernel {
-    table: SharedTable,
-    requests: Receiver<Option<Wanted>>,
-    results: UnboundedSender<io::Result<Written>>,
-}
-
+/// The kernel of one boot. It outlasts its agents, and clones share it.
 #[derive(Clone, Default)]
-struct SharedTable(Arc<Mutex<Table>>);
+pub struct Kernel(Arc<Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {
+    /// Without it, the timers run in real time.
+    time: Option<Instant>,
     rules: Option<(Lengths, Secret)>,
+    carried: Epochs,
     /// When each slot's timer expires.
     armed: BTreeMap<u32, Instant>,
     granted: Option<u32>,
 }
 
 impl Kernel {
-    /// Returns it with what [`Fence::open`] returns on a Node that has just booted.
-    pub fn boot() -> io::Result<(Kernel, Fence, UnboundedReceiver<io::Result<Written>>)> {
-        let ((writer, requests), (results, written)) = (channel(), unbounded_channel());
-        let table = SharedTable::default();
-        let wanted = Wanted { serial: 0, carried: Epochs::new(), lengths: None, keeps_inherited: false };
-        let leases = Leases::of(Box::new(table.clone()))?;
-        let fence = Fence { leases, writer, wanted, written: None, open: Epochs::new() };
-        Ok((Kernel { table, requests, results }, fence, written))
+    /// Stops the real clock, and sets this time.
+    pub fn set_time(&self, now: Instant) {
+        self.lock().time = Some(now);
     }
 
-    /// Commits the transactions that the fence has asked for.
-    pub fn commit(&mut self) {
-        let Some(Wanted { serial, lengths: Some(lengths), .. }) = self.requests.try_iter().flatten().last() else {
-            return;
-        };
-        let mut table = self.table.lock();
-        let secret = table.rules.filter(|(then, _)| *then == lengths).map_or_else(rand::random, |(_, secret)| secret);
-        table.rules = Some((lengths, secret));
-        drop(self.results.send(Ok(Written { serial, lengths, secret })));
+    /// The IPs that pass while a lease is valid.
+    pub fn carried_ips(&self) -> Vec<IpAddr> {
+        self.lock().carried.keys().copied().collect()
     }
-}
 
-impl SharedTable {
+    /// The rest of the valid lease.
+    pub fn lease_left(&self) -> Option<Duration> {
+        let (now, table) = (self.now(), self.lock());
+        table.armed.get(&table.granted?)?.checked_duration_since(now)
+    }
+
+    pub(in crate::egress) fn open_fence(&self) -> io::Result<Fence> {
+        let leases = Leases::of(Box::new(self.clone()))?;
+        Ok(Fence::inherit(leases, self.lock().carried.clone(), false))
+    }
+
+    pub(in crate::egress) fn commit(&self, Wanted { serial, carried, lengths, .. }: Wanted) -> Option<Written> {
+        let (mut table, lengths) = (self.lock(), lengths?);
+        let (previous, mut secret) = table.rules.unwrap_or((lengths, Secret::default()));
+        secret[0] = secret[0].wrapping_add((previous != lengths).into());
+        (table.rules, table.carried) = (Some((lengths, secret)), carried);
+        Some(Written { serial, lengths, secret })
+    }
+
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Slots for SharedTable {
+impl Slots for Kernel {
+    fn now(&self) -> Instant {
+        self.lock().time.unwrap_or_else(Instant::now)
+    }
+
     fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
-        let (mut table, now) = (self.lock(), Instant::now());
+        let (is_leased, now, mut table) = (self.lease_left().is_some(), self.now(), self.lock());
         let Some((lengths, _)) = table.rules.filter(|(_, known)| known == secret) else { return Ok(()) };
-        let is_leased = table.granted.and_then(|slot| table.armed.get(&slot)).is_some_and(|end| now < *end);
         let length = match command {
             Command::Arm => lengths.usual,
             Command::ArmForRestart => lengths.restart,
@@ -79,7 +84,7 @@ impl Slots for SharedTable {
     }
 
     fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
-        let (table, now) = (self.lock(), Instant::now());
+        let (now, table) = (self.now(), self.lock());
         let armed = table.armed.iter().filter_map(|(slot, end)| Some((*slot, end.checked_duration_since(now)?)));
         Ok((armed.collect(), table.granted.into_iter().collect()))
     }

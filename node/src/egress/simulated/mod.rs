@@ -1,9 +1,12 @@
-//! A simulated agent that needs no kernel state. `cargo xtask bench fleet` runs thousands. This API is not stable.
+//! Simulated agents that need no kernel state. This API is not stable.
 //!
-//! It uses the real agent's code to talk to the controller and the witnesses: streams, heartbeats, leases and vouches.
-//! Only nftables, the tunnel and the data plane are simulated. The Node's Pods have their IPs from another IPAM.
+//! `cargo xtask bench fleet` runs thousands with [`run`], and the simulation drives a few as a [`Process`].
+//! Each uses the real code to talk to the controller and the witnesses: streams, heartbeats, leases and vouches.
+//! Only nftables, the tunnel and the data plane are simulated.
 
 mod plane;
+#[doc(hidden)]
+mod process;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -12,22 +15,26 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::{AgentId, PeerMessage};
+use holdfast_cni::Add;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, sleep_until};
 
 pub use self::plane::Observed;
 use self::plane::Plane;
+pub use self::process::{Boot, Effect, Process, Stimulus};
 use super::advertiser::Permits;
 use super::failpoints::Failpoints;
-use super::fence::simulated::Kernel;
+pub use super::fence::simulated::Kernel;
 use super::options::GatewayOptions;
 use super::peers::{Deliver, Peers};
-use super::session::{Inputs, LeaderSession};
-use super::streams::keep_open;
+use super::runtime::Runtime;
+use super::session::Session;
+use super::streams::open_streams;
 use super::witness::Witness;
 use crate::controller::{Controller, Replicas};
 use crate::ipam::sync::LIST;
@@ -44,64 +51,74 @@ pub struct Machine {
     pub send: Deliver,
     /// The messages of other agents.
     pub received: mpsc::UnboundedReceiver<PeerMessage>,
+    /// The CNI ADDs that it serves after its start.
+    pub adds: Vec<Add>,
     /// Where the agent shows its state.
     pub observed: Rc<RefCell<Observed>>,
 }
 
 /// Runs an agent with the default options, until it fails. While the future is not polled, the agent is silent.
-pub fn run(machine: Machine) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
+pub fn run(mut machine: Machine) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
     Box::pin(async move {
-        let controller = Controller::new(machine.replicas.clone(), machine.agent.clone())?;
+        let controller = Arc::new(Controller::new(machine.replicas.clone(), machine.agent.clone())?);
+        let (adds, observed) = (std::mem::take(&mut machine.adds), machine.observed.clone());
         tokio::select! {
-            ended = run_gateway(machine) => ended,
-            () = run_ipam(&controller) => Ok(()),
+            ended = run_gateway(&controller, machine) => ended,
+            () = run_ipam(&controller, &adds, &observed) => Ok(()),
         }
     })
 }
 
-async fn run_ipam(controller: &Controller) {
-    let mut list_due = Instant::now();
+async fn run_ipam(controller: &Controller, adds: &[Add], observed: &RefCell<Observed>) {
+    let (mut list_due, mut attached) = (Instant::now(), 0);
     loop {
-        if let Ok(Some(_)) = controller.heartbeat((Instant::now() < list_due).then_some(0), &[]).await {
-            list_due = Instant::now() + LIST;
+        if let Ok(listed) = controller.heartbeat((Instant::now() < list_due).then_some(attached), &[]).await {
+            list_due = listed.map_or(list_due, |_| Instant::now() + LIST);
+            while attached < adds.len() && controller.attach(&adds[attached], false).await.is_ok() {
+                attached += 1;
+            }
+            observed.borrow_mut().attached = attached;
         }
         sleep(controller.pause()).await;
     }
 }
 
-async fn run_gateway(machine: Machine) -> io::Result<()> {
-    let Machine { agent, replicas, run_dir, send, received, observed } = machine;
+async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Result<()> {
+    let Machine { agent, run_dir, send, received, observed, .. } = machine;
     let state = observed.borrow().state.clone();
-    let (mut kernel, fence, written) = Kernel::boot()?;
-    let witness = Witness::open(agent.node.clone(), run_dir.join("witnesses"), false)?;
-    let ((to_plane, events), (to_session, standings)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-    let ((welcomed, leaders), (_never_stops, stop)) = (mpsc::channel(1), oneshot::channel());
-    for endpoint in &replicas.endpoints {
-        let replica = Replicas { endpoints: vec![endpoint.clone()], ..replicas.clone() };
-        tokio::spawn(keep_open(replica, agent.clone(), welcomed.clone(), state.clone()));
-    }
+    let (kernel, failpoints) = (Kernel::default(), Failpoints::default());
+    let (fence, witness) = (kernel.open_fence()?, Witness::open(agent.node.clone(), run_dir.join("witnesses"), false)?);
+    let ((to_plane, events), (to_session, from_plane)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let ((to_writer, transactions), (results, from_writer)) = (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+    let (leaders, (_never_stops, stop)) = (open_streams(controller, &state), oneshot::channel());
     let (peers, permits) = (Peers::Simulated { send, received }, Permits::unread(&fence));
-    let session = LeaderSession::new(options(), fence, witness, peers, to_plane, state, Failpoints(run_dir));
-    let mut session = pin!(session.run(Inputs { leaders, standings, written, stop }, permits));
-    let mut plane = Plane::new(agent.node, to_session, observed);
+    let mut plane = Plane::new(agent.node, &fence, observed);
+    let session = Session::new(options(), fence, witness, failpoints.clone(), rand::random(), Instant::now());
+    let runtime =
+        Runtime { leaders, peers, to_writer, from_writer, to_plane, from_plane, stop, permits, state, failpoints };
+    let mut session = pin!(runtime.run(session));
     loop {
         // The session sends to threads. Here its task does their work, whenever it has run.
         let next = poll_fn(|context| {
             if let Poll::Ready(ended) = session.as_mut().poll(context) {
                 return Poll::Ready(Break(ended));
             }
-            kernel.commit();
+            if let Some(written) = transactions.try_iter().flatten().last().and_then(|it| kernel.commit(it)) {
+                drop(results.send(Ok(written)));
+            }
             events.try_recv().map_or(Poll::Pending, |event| Poll::Ready(Continue(event)))
         });
         let due = plane.due();
         tokio::select! {
             next = next => match next {
-                Continue(event) => plane.take(event),
+                Continue(event) => plane.handle_event(event, Instant::now()),
                 Break(ended) => return ended,
             },
             () = sleep_until(due.unwrap_or_else(Instant::now).into()), if due.is_some() => {}
         }
-        plane.report();
+        if let Some(status) = plane.poll_status(Instant::now()) {
+            drop(to_session.send(status));
+        }
     }
 }
 

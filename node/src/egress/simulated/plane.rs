@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_api::v1;
-use tokio::sync::mpsc::UnboundedSender;
 
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::DesiredState;
+use crate::egress::fence::Fence;
 use crate::egress::standing::{NEIGHBOURS, OrderId, Standing};
 use crate::egress::state::State;
 
@@ -25,7 +25,7 @@ pub struct Observed {
     pub sessions: u64,
     /// When the last of them began.
     pub joined: Option<SystemTime>,
-    /// When a leader last sent all routes.
+    /// When a leader that had listed the Pods last sent an update.
     pub listed: Option<SystemTime>,
     /// The Egress IPs that it hosts.
     pub hosted: usize,
@@ -35,7 +35,9 @@ pub struct Observed {
     pub routed: usize,
     /// The Egress Nodes of its Pods.
     pub egress_nodes: BTreeSet<String>,
-    /// When `routed` or `egress_nodes` last changed.
+    /// The CNI ADDs that the controller has recorded.
+    pub attached: usize,
+    /// When one of its Pods last got another Egress Node, or that began to host the IP.
     pub rerouted: Option<SystemTime>,
     pub(super) state: Arc<State>,
 }
@@ -68,40 +70,42 @@ pub struct Plane {
     is_leased: bool,
     next: Standing,
     sent: Standing,
-    session: UnboundedSender<Standing>,
     observed: Rc<RefCell<Observed>>,
 }
 
 impl Plane {
-    pub fn new(node: String, session: UnboundedSender<Standing>, observed: Rc<RefCell<Observed>>) -> Plane {
+    pub fn new(node: String, fence: &Fence, observed: Rc<RefCell<Observed>>) -> Plane {
         Plane {
             node,
             orders: DesiredState::default(),
             neighbours: Vec::new(),
             received: OrderId::default(),
-            claims: BTreeMap::new(),
+            claims: fence
+                .carried()
+                .iter()
+                .map(|(ip, epoch)| (*ip, Claim { epoch: *epoch, probed_until: None }))
+                .collect(),
             is_leased: true,
             next: Standing::default(),
             sent: Standing::default(),
-            session,
             observed,
         }
     }
 
-    /// When [`Plane::report`] has news without an event.
+    /// When [`Plane::poll_status`] has news without an event.
     pub fn due(&self) -> Option<Instant> {
         self.claims.values().filter_map(|claim| claim.probed_until).min().filter(|_| self.is_leased)
     }
 
-    pub fn take(&mut self, event: Event) {
+    pub fn handle_event(&mut self, event: Event, now: Instant) {
         if let Event::Leased(is_leased) = event {
             self.is_leased = is_leased;
         } else if let Event::Order(id, order) = event {
-            self.obey(id, *order);
+            self.apply_order(id, *order, now);
         }
     }
 
-    fn obey(&mut self, id: OrderId, mut order: v1::NodeOrder) {
+    fn apply_order(&mut self, id: OrderId, mut order: v1::NodeOrder, now: Instant) {
         if let Some(topology) = order.topology.take() {
             self.note_topology(&topology);
         }
@@ -111,19 +115,30 @@ impl Plane {
             observed.sessions += 1;
             observed.joined = Some(SystemTime::now());
         }
-        if order.all_routes {
+        // Only a leader that has listed the Pods sets this.
+        if order.awaits_pods.is_some() {
             observed.listed = Some(SystemTime::now());
         }
+        if order.routes.iter().any(|it| it.node == self.node && self.is_rerouted(it)) {
+            observed.rerouted = Some(SystemTime::now());
+        }
+        let has_new_routes = order.all_routes || !order.routes.is_empty() || !order.ended_routes.is_empty();
         self.orders.add(order);
         let DesiredState { assignments, routes, has_routes, .. } = &self.orders;
-        self.claims.retain(|address, claim| assignments.get(address).is_some_and(|it| it.epoch == claim.epoch));
+        if self.orders.has_assignments {
+            self.claims.retain(|address, claim| {
+                assignments
+                    .get(address)
+                    .is_some_and(|it| std::mem::replace(&mut claim.epoch, it.epoch) == it.epoch || it.is_continued)
+            });
+        }
         if !has_routes {
             return;
         }
         for (address, assignment) in assignments {
             self.claims.entry(*address).or_insert_with(|| {
                 observed.taken += 1;
-                Claim { epoch: assignment.epoch, probed_until: Some(Instant::now() + PROBING) }
+                Claim { epoch: assignment.epoch, probed_until: Some(now + PROBING) }
             });
         }
         let local = || routes.values().filter(|route| route.node == self.node && !route.egress_node.is_empty());
@@ -132,11 +147,15 @@ impl Plane {
         let others = egress_nodes.iter().filter(|node| **node != self.node);
         self.next.peers = others.chain(&self.neighbours).cloned().collect();
         (self.next.applied, self.next.report.health) = (id, Some(v1::NodeHealth::default()));
-        observed.state.readings().routes = routes.values().filter(|route| route.selected).cloned().collect();
-        if realised != observed.routed || egress_nodes != observed.egress_nodes {
-            (observed.routed, observed.egress_nodes) = (realised, egress_nodes);
-            observed.rerouted = Some(SystemTime::now());
+        if has_new_routes {
+            observed.state.readings().routes = self.selected_routes();
         }
+        (observed.routed, observed.egress_nodes) = (realised, egress_nodes);
+    }
+
+    fn is_rerouted(&self, route: &v1::PodRoute) -> bool {
+        let before = route.address.parse().ok().and_then(|address| self.orders.routes.get(&address));
+        before.is_some_and(|it| (&it.egress_node, it.realised) != (&route.egress_node, route.realised))
     }
 
     fn note_topology(&mut self, topology: &v1::Topology) {
@@ -151,9 +170,9 @@ impl Plane {
         self.neighbours = others.into_iter().take(NEIGHBOURS).map(|(_, name)| name.clone()).collect();
     }
 
-    /// Hosts the IPs whose probes have ended, and sends the standing if it has changed.
-    pub fn report(&mut self) {
-        let (now, is_leased) = (Instant::now(), self.is_leased);
+    /// Hosts the IPs whose probes have ended, and returns the status if it has changed.
+    pub fn poll_status(&mut self, now: Instant) -> Option<Standing> {
+        let is_leased = self.is_leased;
         let carried = self.claims.iter_mut().map(|(address, claim)| {
             claim.probed_until.take_if(|until| is_leased && *until <= now);
             let (address, realised) = (address.to_string(), claim.probed_until.is_none());
@@ -161,9 +180,19 @@ impl Plane {
         });
         self.next.report.carried = carried.collect();
         self.observed.borrow_mut().hosted = self.next.report.carried.iter().filter(|it| it.realised).count();
-        if self.sent != self.next {
+        (self.sent != self.next).then(|| {
             self.sent.clone_from(&self.next);
-            drop(self.session.send(self.next.clone()));
-        }
+            self.next.clone()
+        })
+    }
+
+    /// The routes in the kernel. `None` while the predecessor's tables serve.
+    pub fn programmed_routes(&self) -> Option<Vec<v1::PodRoute>> {
+        let is_stale = |it: &v1::PodRoute| it.source.parse().is_ok_and(|ip| self.orders.is_reassigned(ip, &it.egress));
+        self.orders.has_routes.then(|| self.orders.routes.values().filter(|it| !is_stale(it)).cloned().collect())
+    }
+
+    pub fn selected_routes(&self) -> Vec<v1::PodRoute> {
+        self.orders.routes.values().filter(|it| it.selected && self.orders.has_routes).cloned().collect()
     }
 }

@@ -125,7 +125,8 @@ impl Node {
     /// Lets traffic leave from an address. Epoch 0 is that of a static Egress IP.
     pub fn host(&mut self, address: &str, epoch: u64) -> &mut v1::Assignment {
         self.exits.insert(ip(address), Exit { link: UPLINK, way: RouteClass::DIRECT, is_routed: false });
-        let assignment = v1::Assignment { address: address.to_owned(), epoch, ..v1::Assignment::default() };
+        let egress = format!("of {address}");
+        let assignment = v1::Assignment { address: address.to_owned(), epoch, egress, ..v1::Assignment::default() };
         self.desired.assignments.entry(ip(address)).or_insert(assignment)
     }
 

@@ -29,6 +29,17 @@ fn the_verdict_on_a_pod_follows_from_its_egress() {
 }
 
 #[test]
+fn an_outdated_route_does_not_use_a_pool_ip_that_another_egress_has_now() {
+    for (epoch, verdict) in [(1, Verdict::Drop), (0, Verdict::Snat(ip("10.88.200.1")))] {
+        let mut node = Node::routed();
+        node.host("10.88.200.1", epoch);
+        node.pod("10.244.1.5", "there", Some(("10.88.200.1", "here")));
+        node.desired.routes.values_mut().for_each(|it| it.egress = "deleted".to_owned());
+        assert_eq!(node.plan().pods[&ip("10.244.1.5")].paths.uniform().map(|it| it.verdict), Some(verdict));
+    }
+}
+
+#[test]
 fn one_pod_takes_several_paths_by_destination() {
     let (mut node, pod) = (Node::routed(), "10.244.1.5");
     node.host("10.88.200.1", 1);

@@ -109,7 +109,7 @@ pub fn identify(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<PutAgent
 }
 
 /// Rejects the token of a Node that has since been recreated. Only the leader's ledger is recent enough for this.
-pub fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Status> {
+fn check_node_uid(node: &Node, caller: &Caller, name: &Name) -> Result<(), Status> {
     let uid = node.read(|ledger| ledger.tables().nodes().get(name).map(|row| row.uid.clone()));
     if caller.node_uid.as_deref().zip(uid).is_some_and(|(of_token, uid)| *of_token != *uid) {
         return Err(refused(&format!("the token belongs to a previous Node named {name}: delete this agent's Pod")));

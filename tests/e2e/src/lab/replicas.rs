@@ -93,7 +93,7 @@ impl Replicas {
     /// Restarts all, if needed, so that they let agents idle as in a large cluster, or no longer do. It takes a debug
     /// build.
     pub fn set_idling(&mut self, lets_idle: bool) {
-        let variable = ("FAILPOINT_NO_SAMPLE".to_owned(), String::new());
+        let variable = ("FAILPOINT_LARGE_CLUSTER".to_owned(), String::new());
         if self.group.environment.contains(&variable) != lets_idle {
             self.group.environment.retain(|it| *it != variable);
             self.group.environment.extend(lets_idle.then_some(variable));

@@ -1,0 +1,102 @@
+//! Assigns egress IPs, points the Pods' routes at them, and reports their state.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::time::Instant;
+
+use holdfast_api::v1;
+use holdfast_bridge::gateway::PodSelection;
+use holdfast_statemachine::Name;
+
+use super::Coordinator;
+use crate::explain::Explainer;
+use crate::features::{Feature, Needs};
+use crate::messages::Turn;
+use crate::placements::Item;
+use crate::routes::{Exit, Sources};
+use crate::sessions::AddressState;
+
+impl Coordinator {
+    pub(super) fn assign_ips(&mut self, turn: Turn) {
+        let states = self.sessions.assign(&self.decided);
+        self.has_deferred_change = false;
+        self.sessions.update_watchlist(&self.decided, &states, turn.now);
+        let watched = self.sessions.watchlist.nodes().cloned();
+        for node in watched.unwrap_or_else(|| self.streams.keys().cloned().collect()) {
+            self.admit_stream(&node, turn.now);
+            self.due.insert(node);
+        }
+        // Until every agent has reported or is lost, routes and status stay as the previous leader left them.
+        if self.sessions.are_known() {
+            self.is_round_due |= !self.states.has_begun();
+            self.update_exits(&states);
+            self.publish_states(states, turn);
+        }
+    }
+
+    fn update_exits(&mut self, states: &[AddressState]) {
+        let mut sources = Sources::new();
+        for (it, state) in self.decided.addresses.iter().zip(states) {
+            let realised = matches!(state, AddressState::Carried(_) | AddressState::Impaired(..));
+            let exit = state.node().map(|node| Exit { address: it.address, node: node.clone(), realised });
+            sources.entry(it.egress.clone()).or_default().extend(exit);
+        }
+        self.routes.set_sources(sources);
+    }
+
+    fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
+        let faulty = self.health.cut_off(turn.now);
+        for (it, state) in self.decided.addresses.iter().zip(&mut states) {
+            if let AddressState::Carried(node) = state
+                && let Some(why) = self.find_fault(it, node, &faulty, turn.now)
+            {
+                *state = AddressState::Impaired(node.clone(), why);
+            }
+        }
+        self.needed_features().explain(&self.decided, &self.sessions.agents, &mut states);
+        self.outputs.extend(self.states.update(&self.metrics, turn, &self.sessions, &self.decided, states));
+    }
+
+    /// The pools that need more than an agent of an earlier release can do.
+    pub(super) fn needed_features(&self) -> Needs {
+        let routed = self.bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps));
+        routed.chain(self.decided.steered_pools().into_iter().map(|pool| (pool.clone(), Feature::Steering))).collect()
+    }
+
+    /// `None` until every agent has reported or is lost.
+    pub fn describe(&self, selected_pods: BTreeMap<Name, u32>, now: Instant) -> Option<v1::DescribeResponse> {
+        let mut described = self.states.describe(&self.sessions, &self.health, now)?;
+        described.selected_pods = selected_pods.into_iter().map(|(egress, pods)| (egress.to_string(), pods)).collect();
+        self.bgp.describe(&mut described.sessions);
+        self.needed_features().describe(&self.decided, &self.sessions.agents, &mut described.sessions);
+        Some(described)
+    }
+
+    /// `None` until then too, and until the Pods are listed.
+    pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>, now: Instant) -> Option<v1::PodEgress> {
+        let Coordinator { decided, routes, health, states, .. } = self;
+        let cluster = self.cluster.as_ref().filter(|_| states.has_begun())?;
+        let explainer = Explainer { cluster, decided, routes, health, states, now };
+        Some(self.bgp.explain(explainer.pod(pod, destination), decided))
+    }
+
+    /// Why traffic does not pass by an address that a Node hosts.
+    fn find_fault(
+        &self,
+        it: &Item,
+        node: &Name,
+        faulty: &HashMap<Option<&str>, BTreeSet<&Name>>,
+        now: Instant,
+    ) -> Option<String> {
+        let cut_off = |other: &&Name| {
+            let why = self.health.why_cut_off(other, it.address, node, now)?;
+            self.routes.is_used_on(other, it.address).then(|| format!("on Node {other}, {why}"))
+        };
+        let mut others = [None, Some(&**node)].into_iter().filter_map(|peer| faulty.get(&peer)).flatten();
+        it.pool
+            .as_ref()
+            .and_then(|pool| self.health.why_unfit(node, pool, now))
+            .or_else(|| self.routes.too_old(&it.egress, None))
+            .or_else(|| others.find_map(cut_off))
+    }
+}

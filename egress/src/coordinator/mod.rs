@@ -1,0 +1,266 @@
+//! The engine that decides: it admits agents, grants first leases, detects lost Nodes, assigns IPs and routes Pods.
+//!
+//! A *turn* is a batch of inputs, a read of the ledger if it needs one, and [`Coordinator::finish_turn`].
+//! A slow turn delays failovers and new Pods, but no renewal.
+//!
+//! | file | does |
+//! |---|---|
+//! | `admission` | queues new streams |
+//! | `streams` | accepts streams, handles heartbeats, and sends orders |
+//! | `proposals` | keeps the ledger's sessions, witnesses and exclusions current |
+//! | `assignment` | assigns IPs, and reports their state |
+
+mod admission;
+mod assignment;
+mod proposals;
+mod streams;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use holdfast_bridge::gateway::{Cluster, Update};
+use holdfast_statemachine::session::Liveness;
+use holdfast_statemachine::{Ledger, Name};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use self::admission::Admission;
+use self::streams::Stream;
+use crate::bgp::Bgp;
+use crate::health::Health;
+use crate::lease::Agent;
+use crate::messages::{Input, Output, Proposal, Rows, STALL, Turn};
+use crate::metrics::Metrics;
+use crate::options::GatewayOptions;
+use crate::placements::Placements;
+use crate::routes::Routes;
+use crate::sessions::Sessions;
+use crate::status::AddressStates;
+use crate::topology::Topology;
+use crate::watchlist::Watchlist;
+use crate::witnesses::WitnessSets;
+
+/// The longest time between two turns.
+pub const TICK: Duration = Duration::from_millis(25);
+/// How often witnesses and faults are reviewed.
+const REVIEW: Duration = Duration::from_millis(500);
+/// While the agents' connections lag by more, unwatched agents are served only with each review.
+const LAG_MAX: Duration = Duration::from_millis(100);
+
+/// Whether a leader may serve agents from this ledger. Until its import ends, a restored one has the Egresses of its
+/// backup, so the agents must go on as without a leader.
+pub fn may_serve_agents(ledger: &Ledger) -> bool {
+    ledger.tables().adoption().is_some_and(|row| row.complete)
+}
+
+/// How current the coordinator's copy of the ledger is.
+#[derive(Clone, Copy, PartialEq)]
+enum LedgerCopy {
+    Stale,
+    JustRead,
+    Current,
+}
+
+pub struct Coordinator {
+    options: GatewayOptions,
+    metrics: Metrics,
+    /// Draws the keys of witness sets.
+    random: StdRng,
+    began: Instant,
+    last_tick: Instant,
+    last_review: Instant,
+    outputs: Vec<Output>,
+
+    decided: Placements,
+    ledger_copy: LedgerCopy,
+    liveness: Liveness,
+    pending_proposals: BTreeSet<Rows>,
+    last_proposal: Proposal,
+    /// `None` until the bridge has listed the Pods.
+    cluster: Option<Cluster>,
+    /// The Nodes on which a selected Pod has no address yet.
+    awaiting: BTreeSet<Name>,
+
+    admission: Admission,
+    streams: BTreeMap<Name, Stream>,
+    sessions: Sessions,
+    health: Health,
+    bgp: Bgp,
+    topology: Topology,
+    routes: Routes,
+    states: AddressStates,
+
+    /// Whether the IPs have to be assigned again, and the Nodes for which there may be an order.
+    has_changed: bool,
+    due: BTreeSet<Name>,
+    /// The same for unwatched agents, which wait for the next review and for their turn.
+    has_deferred_change: bool,
+    deferred: BTreeSet<Name>,
+    /// The rest of a round through all streams. It ends before the next begins, or frequent changes would starve some.
+    round: Vec<Name>,
+    is_round_due: bool,
+}
+
+impl Coordinator {
+    /// With up to `small_cluster` Nodes, no agent is idle. `seed` must be secret.
+    pub fn new(
+        options: GatewayOptions,
+        metrics: Metrics,
+        ledger: &Ledger,
+        cluster_id: u64,
+        small_cluster: usize,
+        seed: [u8; 32],
+        now: Instant,
+    ) -> Coordinator {
+        let (decided, witnesses) =
+            (Placements::read(ledger, None), WitnessSets::new(cluster_id, ledger.witnesses(), now));
+        let recorded = ledger.sessions().map(|(node, it)| (node.clone(), it.clone()));
+        let mut sessions = Sessions::new(options, recorded, witnesses, Watchlist::new(small_cluster), now);
+        let mut routes = Routes::default();
+        sessions.update_watchlist(&decided, &[], now);
+        routes.follow(&decided);
+        Coordinator {
+            options,
+            bgp: Bgp::new(metrics.clone()),
+            metrics,
+            random: StdRng::from_seed(seed),
+            began: now,
+            last_tick: now,
+            last_review: now,
+            outputs: Vec::new(),
+            decided,
+            ledger_copy: LedgerCopy::Current,
+            liveness: ledger.liveness(),
+            pending_proposals: BTreeSet::new(),
+            last_proposal: Proposal::Committed,
+            cluster: None,
+            awaiting: BTreeSet::new(),
+            admission: Admission::default(),
+            streams: BTreeMap::new(),
+            sessions,
+            health: Health::default(),
+            topology: Topology::default(),
+            routes,
+            states: AddressStates::default(),
+            has_changed: true,
+            due: BTreeSet::new(),
+            has_deferred_change: false,
+            deferred: BTreeSet::new(),
+            round: Vec::new(),
+            is_round_due: false,
+        }
+    }
+
+    /// `is_pod_running` says whether the API has an agent's Pod, by its UID, without a `deletionTimestamp`.
+    /// `now` must be read after the input was taken from its queue.
+    pub fn handle_input(&mut self, input: Input, is_pod_running: impl Fn(&str) -> bool, now: Instant) {
+        match input {
+            Input::Opened { stream, hello } => self.handle_opened(stream, hello, now),
+            Input::Heartbeat { node, stream, report, is_renewed } => {
+                let is_current = self.streams.get(&node).is_some_and(|it| it.id == stream);
+                if is_current {
+                    self.handle_heartbeat(&node, *report, is_pod_running, now);
+                }
+                // The Node has that lease, even if its heartbeat has just been ignored.
+                if let Some(agent) = self.sessions.agents.get_mut(&node).filter(|_| is_renewed) {
+                    agent.record_renewal(is_current, self.options.lease, now);
+                }
+            }
+            Input::Closed { node, stream } => self.handle_closed(&node, stream),
+            Input::Kubernetes(update) => self.handle_update(update),
+            Input::Speaker(node, config) => {
+                self.bgp.set_speaker(&node, config);
+                if self.sessions.watchlist.has(&node) { &mut self.due } else { &mut self.deferred }.insert(node);
+            }
+            Input::ProposalEnded(rows, outcome) => self.handle_proposal_end(rows, outcome, now),
+            Input::LedgerChanged => self.ledger_copy = LedgerCopy::Stale,
+        }
+    }
+
+    fn handle_update(&mut self, update: Update) {
+        if update.whole {
+            self.routes.set_all_pods(update.pods.into_iter().filter_map(|(address, pod)| Some((address, pod?))));
+            self.due.extend(std::mem::take(&mut self.awaiting));
+        } else {
+            update.pods.into_iter().for_each(|(address, pod)| self.routes.set_pod(address, pod));
+        }
+        for (node, awaits) in update.awaited {
+            _ = if awaits { self.awaiting.insert(node.clone()) } else { self.awaiting.remove(&node) };
+            self.due.insert(node);
+        }
+        if update.cluster.is_some() {
+            (self.cluster, self.ledger_copy, self.is_round_due) = (update.cluster, LedgerCopy::Stale, true);
+        }
+    }
+
+    pub fn needs_ledger(&self) -> bool {
+        self.ledger_copy == LedgerCopy::Stale
+    }
+
+    /// This only copies, because no entry is applied meanwhile.
+    pub fn read_ledger(&mut self, ledger: &Ledger) {
+        (self.decided, self.ledger_copy) = (Placements::read(ledger, self.cluster.as_ref()), LedgerCopy::JustRead);
+    }
+
+    /// Acts on the inputs so far, and on the time.
+    pub fn finish_turn(&mut self, turn: Turn) -> Vec<Output> {
+        self.follow_ledger();
+        let is_tick = turn.now - self.last_tick >= TICK / 2;
+        if is_tick {
+            self.expire_leases(turn);
+        }
+        if !turn.is_leader {
+            self.outputs.push(Output::FailoverBlocker(None));
+            return std::mem::take(&mut self.outputs);
+        }
+        let is_review = turn.now - self.last_review >= REVIEW;
+        if is_review {
+            self.review_faults(turn);
+        }
+        if std::mem::take(&mut self.has_changed) {
+            self.assign_ips(turn);
+            self.propose_sessions(turn.now);
+            self.propose_exclusions(turn.now);
+        }
+        if is_review || (is_tick && turn.lag <= LAG_MAX) {
+            self.serve_unwatched(turn.now);
+        }
+        if is_tick && self.sessions.witnesses.has_stopping_member(&self.sessions.agents) {
+            self.propose_witnesses(turn);
+        }
+        self.send_due_orders(turn.now);
+        std::mem::take(&mut self.outputs)
+    }
+
+    fn follow_ledger(&mut self) {
+        if self.ledger_copy == LedgerCopy::JustRead {
+            (self.ledger_copy, self.has_changed) = (LedgerCopy::Current, true);
+            self.routes.follow(&self.decided);
+            self.sessions.witnesses.forget_deleted_nodes(&self.decided);
+            self.is_round_due |= self.cluster.as_ref().is_some_and(|it| self.topology.set(self.decided.topology(it)));
+        }
+    }
+
+    fn expire_leases(&mut self, Turn { now, is_leader, lag, .. }: Turn) {
+        let elapsed = now - std::mem::replace(&mut self.last_tick, now);
+        if !is_leader || elapsed.max(lag) > STALL {
+            self.sessions.extend_deadlines(elapsed, now);
+        }
+        self.has_changed |= self.sessions.expire(&self.decided, now) || self.wanted_liveness(now) != self.liveness;
+        self.due.extend(self.sessions.witnesses.to_call(now).cloned());
+    }
+
+    fn review_faults(&mut self, turn: Turn) {
+        self.last_review = turn.now;
+        for waiting in self.admission.waiting_agents() {
+            if let Some(agent) = self.sessions.agents.get_mut(&waiting.node) {
+                agent.keep_queued_session(&waiting.boot, turn.now);
+            }
+        }
+        self.health.retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
+        self.has_changed |= self.has_deferred_change || self.health.has_faults();
+        self.has_changed |= self.bgp.review(&self.decided, |node| self.health.of(node).is_some());
+        self.outputs.push(Output::FailoverBlocker(self.sessions.failover_blocker(turn.now)));
+        self.propose_witnesses(turn);
+    }
+}

@@ -1,0 +1,93 @@
+//! Proposes the sessions, witnesses and exclusions that the ledger should have.
+
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::Action;
+use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions};
+use holdfast_statemachine::witness::WitnessSet;
+use rand::RngExt;
+
+use super::{Coordinator, LedgerCopy};
+use crate::exclusions;
+use crate::lease::millis;
+use crate::messages::{Output, Proposal, Rows, Turn};
+use crate::placements::Place;
+use crate::sessions::Sessions;
+
+/// When the gateway is turned on, placements wait this long for the agents of their Nodes.
+const FIRST_SESSIONS: Duration = Duration::from_mins(1);
+
+impl Coordinator {
+    /// Sessions count in the ledger once the Nodes with placements have them, so that turning them on moves nothing.
+    pub(super) fn wanted_liveness(&self, now: Instant) -> Liveness {
+        let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|it| !it.accepts_new_ips()));
+        let is_early = || now - self.began < FIRST_SESSIONS && self.decided.addresses.iter().any(|it| waits(&it.place));
+        if self.liveness == Liveness::Kubelet && is_early() {
+            return Liveness::Kubelet;
+        }
+        self.options.liveness
+    }
+
+    pub(super) fn propose_sessions(&mut self, now: Instant) {
+        if self.pending_proposals.contains(&Rows::Sessions) {
+            return;
+        }
+        let (liveness, sessions) = (self.wanted_liveness(now), self.sessions.propose());
+        if std::mem::replace(&mut self.liveness, liveness) != liveness || !sessions.is_empty() {
+            self.propose_action(Rows::Sessions, Action::PutSessions(PutSessions { liveness, sessions }));
+        }
+    }
+
+    pub(super) fn propose_witnesses(&mut self, Turn { now, wall_clock, .. }: Turn) {
+        // Once this cluster has recorded witnesses, the next leader cannot tell that the ledger was restored.
+        let is_early = !self.decided.has_version_2 || self.sessions.has_sessions_of_backup();
+        if is_early || self.pending_proposals.contains(&Rows::Witnesses) {
+            return;
+        }
+        let Sessions { agents, witnesses, .. } = &mut self.sessions;
+        let (lease, key) = (millis(self.options.lease), self.random.random());
+        let blank = WitnessSet { generation: wall_clock, lease, key, members: Vec::new() };
+        if let Some(row) = witnesses.propose(agents, &self.decided, &self.health.isolated(now), &blank, now) {
+            self.propose_action(Rows::Witnesses, Action::PutWitnesses(row));
+        }
+    }
+
+    pub(super) fn propose_exclusions(&mut self, now: Instant) {
+        let is_informed = self.decided.has_version_2 && self.cluster.is_some() && self.sessions.are_known();
+        if !is_informed || self.pending_proposals.contains(&Rows::Exclusions) {
+            return;
+        }
+        let nodes =
+            exclusions::changes(&self.decided, &self.sessions.agents, &self.health, &self.needed_features(), now);
+        if !nodes.is_empty() {
+            self.propose_action(Rows::Exclusions, Action::PutExclusions(PutExclusions { nodes }));
+        }
+    }
+
+    fn propose_action(&mut self, rows: Rows, action: Action) {
+        self.pending_proposals.insert(rows);
+        self.outputs.push(Output::Propose(rows, Box::new(action)));
+    }
+
+    pub(super) fn handle_proposal_end(&mut self, rows: Rows, outcome: Proposal, now: Instant) {
+        self.pending_proposals.remove(&rows);
+        self.last_proposal = outcome;
+        match (rows, outcome) {
+            (Rows::Sessions, Proposal::Committed) => {
+                self.sessions.recorded();
+                let Sessions { pending_orders, watchlist, .. } = &self.sessions;
+                if watchlist.nodes().is_some_and(|watched| watched.is_disjoint(pending_orders)) {
+                    self.has_deferred_change = true;
+                    return;
+                }
+            }
+            (Rows::Witnesses, Proposal::Committed) => self.sessions.witnesses.recorded(now),
+            (Rows::Exclusions, Proposal::Committed) => self.ledger_copy = LedgerCopy::Stale,
+            // An entry that would end a session must not keep a Node from its lease while nothing can fail over.
+            (Rows::Sessions, Proposal::Refused) => self.sessions.withdraw_proposal(),
+            (Rows::Witnesses, Proposal::Refused) => self.sessions.witnesses.withdraw_proposal(),
+            (Rows::Exclusions, Proposal::Refused) => {}
+        }
+        self.has_changed = true;
+    }
+}

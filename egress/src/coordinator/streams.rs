@@ -1,0 +1,269 @@
+//! The leader's end of the agents' streams: accepts them, handles each heartbeat (`NodeReport`), and sends leases and
+//! updates (`NodeOrder`).
+
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+use holdfast_statemachine::Name;
+use holdfast_statemachine::attachment::PutAgent;
+
+use super::Coordinator;
+use crate::lease::{IDLE, Identity, millis};
+use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
+use crate::placements::Host;
+use crate::topology::{Portion, Sent};
+
+/// How long the watch may take to show that the Pod of a stopping agent is being deleted.
+const WATCH_LAG: Duration = Duration::from_secs(1);
+/// How many unwatched agents get an order that can wait, in one tick.
+const DEFERRED_MAX: usize = 100;
+
+#[derive(Default)]
+pub(super) struct Stream {
+    pub(super) id: u64,
+    pod_uid: Option<String>,
+    /// Until when the reports of a stopping agent count as ordinary heartbeats.
+    stop_deadline: Option<Instant>,
+    topology: Sent,
+    /// The value last sent to it.
+    awaits_pods: Option<bool>,
+    is_delegated: bool,
+}
+
+impl Coordinator {
+    pub(super) fn handle_opened(&mut self, stream: u64, hello: Hello, now: Instant) {
+        let node = hello.agent.node.clone();
+        if hello.node_uid.as_ref().zip(self.decided.nodes.get(&node)).is_some_and(|(uid, host)| **uid != *host.uid) {
+            let why = format!("the token belongs to a previous Node named {node}: delete this agent's Pod");
+            return self.outputs.push(Output::Stream(stream, StreamOutput::Refuse(why)));
+        }
+        self.outputs.extend(self.admission.enqueue(stream, hello).map(|it| Output::Stream(it, StreamOutput::Close)));
+        if self.sessions.watchlist.has(&node) {
+            self.admit_stream(&node, now);
+        }
+    }
+
+    pub(super) fn handle_closed(&mut self, node: &Name, stream: u64) {
+        self.admission.remove_closed(node, stream);
+        if self.streams.get(node).is_some_and(|it| it.id == stream) {
+            self.close_stream(node);
+        } else {
+            self.outputs.push(Output::Stream(stream, StreamOutput::Close));
+        }
+    }
+
+    /// Does one tick's share of the work that grows with the number of Nodes.
+    pub(super) fn serve_unwatched(&mut self, now: Instant) {
+        if self.has_deferred_change {
+            self.propose_sessions(now);
+        }
+        // During a proposal, more agents would only wait for the ledger, and give up. With full disks it never ends.
+        let is_writing = self.pending_proposals.contains(&Rows::Sessions) && self.last_proposal == Proposal::Committed;
+        while !is_writing && let Some(node) = self.admission.next_node(now) {
+            self.admit_stream(&node, now);
+        }
+        if self.round.is_empty() && std::mem::take(&mut self.is_round_due) {
+            self.round = self.streams.keys().cloned().collect();
+        }
+        let waiting = std::iter::from_fn(|| self.deferred.pop_first().or_else(|| self.round.pop()));
+        self.due.extend(waiting.take(DEFERRED_MAX));
+    }
+
+    /// Accepts or refuses this Node's waiting stream, if it has one.
+    pub(super) fn admit_stream(&mut self, node: &Name, now: Instant) {
+        let Some((stream, hello)) = self.admission.begin_admission(node, now) else { return };
+        let answer = self.open_stream(stream, hello, now);
+        if let StreamOutput::Refuse(_) = answer {
+            self.admission.end_admission(node);
+        }
+        self.outputs.push(Output::Stream(stream, answer));
+    }
+
+    fn open_stream(&mut self, id: u64, hello: Hello, now: Instant) -> StreamOutput {
+        let Hello { agent: PutAgent { node, machine, boot }, pod_uid, is_fresh, .. } = hello;
+        if !self.is_known(&node) {
+            return StreamOutput::Refuse(format!("Node {node} is not known to the controller"));
+        }
+        let identity = Identity { machine, boot };
+        if is_fresh {
+            self.sessions.witnesses.note_identity(&node, &identity);
+        }
+        let Some(lease) = self.sessions.open(&node, identity, now) else {
+            return StreamOutput::Refuse(format!(
+                "another machine or an earlier boot of Node {node} may still hold a lease"
+            ));
+        };
+        self.routes.forget(&node);
+        self.bgp.forget_sent(&node);
+        let replaced = self.streams.insert(node, Stream { id, pod_uid, ..Stream::default() });
+        self.outputs.extend(replaced.map(|it| Output::Stream(it.id, StreamOutput::Close)));
+        let (lease_ms, restart_lease_ms) = (millis(lease), Some(millis(self.options.restart_lease)));
+        StreamOutput::Welcome(v1::Welcome { lease_ms, restart_lease_ms })
+    }
+
+    fn close_stream(&mut self, node: &Name) {
+        self.outputs.extend(self.streams.remove(node).map(|it| Output::Stream(it.id, StreamOutput::Close)));
+        self.routes.forget(node);
+        self.sessions.close(node);
+    }
+
+    /// The agent of a deleted Node is served until it has given everything up.
+    fn is_known(&self, node: &Name) -> bool {
+        self.decided.nodes.contains_key(node)
+            || self.sessions.agents.get(node).is_some_and(|it| it.may_hold.as_ref().is_none_or(|held| !held.is_empty()))
+    }
+
+    pub(super) fn handle_heartbeat(
+        &mut self,
+        node: &Name,
+        mut report: v1::NodeReport,
+        is_pod_running: impl Fn(&str) -> bool,
+        now: Instant,
+    ) {
+        self.admission.end_admission(node);
+        if !self.is_known(node) {
+            return self.close_stream(node);
+        }
+        let is_leaving = self.detect_shutdown(node, &mut report, is_pod_running, now);
+        if self.decided.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses) {
+            report.witness.iter_mut().for_each(|witness| witness.sets.clear());
+        }
+        self.admit_egress_nodes(node, &report.routes, now);
+        self.record_routes(node, &mut report);
+        let has_new_health = self.record_health(node, &mut report, now);
+        if self.sessions.handle_report(node, report, is_leaving, now) || has_new_health {
+            self.note_change(node);
+        }
+        self.due.insert(node.clone());
+    }
+
+    /// Whether no successor follows if this agent stops. If it stops although its Pod is not being deleted, its Node
+    /// has stopped it, and may be gone for minutes. Until that is clear, the stop is removed from the report.
+    fn detect_shutdown(
+        &mut self,
+        node: &Name,
+        report: &mut v1::NodeReport,
+        is_pod_running: impl Fn(&str) -> bool,
+        now: Instant,
+    ) -> bool {
+        if self.cluster.as_ref().is_some_and(|it| it.nodes.get(node).is_none_or(|it| it.leaving)) {
+            return true;
+        }
+        let Some(stream) = self.streams.get_mut(node).filter(|_| report.last_lease_ms > Some(0)) else { return false };
+        let deadline = stream.stop_deadline.get_or_insert(now + WATCH_LAG);
+        if !stream.pod_uid.as_ref().is_some_and(|uid| self.cluster.is_none() || is_pod_running(uid)) {
+            // A restart lease may be granted now, so no later report may count as an ordinary heartbeat.
+            *deadline = now;
+            return false;
+        }
+        report.last_lease_ms.take_if(|_| now < *deadline).is_none()
+    }
+
+    /// Only the agents' routes tell a new leader which Node has a static IP.
+    fn admit_egress_nodes(&mut self, reporter: &Name, routes: &[v1::PodRoute], now: Instant) {
+        for route in routes {
+            let nodes = route.by_destination.iter().map(|it| &it.egress_node).chain([&route.egress_node]);
+            for node in nodes.filter(|it| ***it != **reporter) {
+                self.admit_stream(&node.into(), now);
+            }
+        }
+    }
+
+    fn record_routes(&mut self, node: &Name, report: &mut v1::NodeReport) {
+        if report.witness.is_some() {
+            self.routes.note_applied(node, report.applied);
+        }
+        self.routes.set_old_agent(node, report.witness.is_none());
+        self.routes.adopt(node, std::mem::take(&mut report.routes));
+        if let Some(digests) = report.route_digests.take() {
+            self.routes.note_digests(node, digests);
+        }
+        if report.obeyed == 0 && report.health.is_some() {
+            self.routes.note_complete_report(node);
+        }
+        if let Some(stream) = self.streams.get_mut(node) {
+            stream.topology.handle_report(&report.topology_digests);
+        }
+    }
+
+    /// Returns whether it has changed.
+    fn record_health(&mut self, node: &Name, report: &mut v1::NodeReport, now: Instant) -> bool {
+        if report.witness.is_none() && self.health.of(node).is_some() {
+            self.health.retain(|other| other != node);
+        }
+        let Some(mut health) = report.health.take() else { return false };
+        let idle = if self.sessions.watchlist.has(node) { Duration::ZERO } else { IDLE };
+        let has_new_peers = self.bgp.handle_report(node, &mut health);
+        self.health.handle_report(node, health, idle, now) || has_new_peers
+    }
+
+    /// Records that an agent's state has changed. A new leader does not watch the Node of a static IP yet, and its
+    /// first order would take that IP away unless it is assigned before.
+    fn note_change(&mut self, node: &Name) {
+        self.has_deferred_change = true;
+        let may_hold = self.sessions.agents.get(node).is_some_and(|it| it.may_hold.iter().any(|all| !all.is_empty()));
+        self.has_changed |= may_hold || self.sessions.watchlist.has(node);
+    }
+
+    pub(super) fn send_due_orders(&mut self, now: Instant) {
+        self.due.append(&mut self.sessions.pending_orders);
+        if self.states.has_begun() {
+            self.has_changed |= self.routes.settle();
+            self.due.append(&mut self.routes.take_changed_nodes());
+        }
+        for node in std::mem::take(&mut self.due) {
+            if !self
+                .sessions
+                .agents
+                .get(&node)
+                .is_some_and(|it| it.has_stream() && !it.has_outdated_stream(self.options.lease))
+            {
+                self.close_stream(&node);
+            } else if let Some(stream) = self.streams.get(&node).map(|it| it.id) {
+                let order = self.build_order(&node, now);
+                let delegation = self.update_delegation(&node, order.as_ref(), now);
+                let outputs = order.map(|it| StreamOutput::Order(Box::new(it))).into_iter().chain(delegation);
+                self.outputs.extend(outputs.map(|it| Output::Stream(stream, it)));
+            }
+        }
+    }
+
+    /// After its first grant, the renewer serves a watched Node for as long as this engine would grant its leases too.
+    fn update_delegation(&mut self, node: &Name, order: Option<&v1::NodeOrder>, now: Instant) -> Option<StreamOutput> {
+        let (stream, agent) = (self.streams.get_mut(node)?, self.sessions.agents.get(node)?);
+        let Some(until) = agent.renewable_until(self.options.lease, now).filter(|_| self.sessions.watchlist.has(node))
+        else {
+            return std::mem::take(&mut stream.is_delegated).then_some(StreamOutput::RevokeDelegation);
+        };
+        let number = order.filter(|_| agent.has_assignments())?.number;
+        stream.is_delegated = true;
+        Some(StreamOutput::Delegate { until, number })
+    }
+
+    fn build_order(&mut self, node: &Name, now: Instant) -> Option<v1::NodeOrder> {
+        let stream = self.streams.get_mut(node)?;
+        let has_routes = self.states.has_begun() && self.routes.has_unsent(node);
+        let has_topology = self.states.has_begun() && self.topology.has_unsent(&stream.topology);
+        let awaits_pods =
+            self.cluster.as_ref().map(|_| self.awaiting.contains(node)).filter(|it| Some(*it) != stream.awaits_pods);
+        let bgp = self.bgp.unsent(node);
+        let has_more = has_routes || has_topology || awaits_pods.is_some() || bgp.is_some();
+        let mut order = self.sessions.order(node, has_more, now)?;
+        // An agent would take routes without assignments to mean that it has none.
+        if let Some(agent) = self.sessions.agents.get(node).filter(|agent| agent.has_assignments()) {
+            if has_topology {
+                let parts = if self.sessions.watchlist.has(node) { Portion::AllParts } else { Portion::SomeParts };
+                let portion = if agent.is_of_earlier_release() { Portion::Whole } else { parts };
+                self.topology.send(&mut stream.topology, portion, &mut order);
+                self.deferred.extend(self.topology.has_unsent(&stream.topology).then(|| node.clone()));
+            }
+            if has_routes && !self.topology.holds_routes_back(&stream.topology) {
+                self.routes.send(node, &mut order);
+            }
+            order.awaits_pods = awaits_pods;
+            order.bgp = bgp.inspect(|_| self.bgp.note_sent(node));
+            stream.awaits_pods = awaits_pods.or(stream.awaits_pods);
+        }
+        Some(order)
+    }
+}

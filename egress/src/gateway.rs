@@ -1,0 +1,59 @@
+//! What a replica's gateway keeps over all Raft terms.
+
+use std::sync::Arc;
+
+use holdfast_bridge::gateway::GatewayView;
+use prometheus_client::registry::Registry;
+use tokio::sync::{Mutex, watch};
+use tracing::warn;
+
+use crate::metrics::Metrics;
+use crate::options::GatewayOptions;
+use crate::pulses::Pulses;
+
+/// The Egress gateway of a replica, over all terms.
+pub struct Gateway {
+    pub(super) options: GatewayOptions,
+    /// State shared with the Kubernetes bridge.
+    pub view: Arc<GatewayView>,
+    pub(super) pulses: Pulses,
+    pub(super) metrics: Metrics,
+    /// Held by a term's coordinator, whose thread may finish a turn after the term has ended.
+    pub(super) coordinating: Mutex<()>,
+    failover_blocker: watch::Sender<Option<String>>,
+}
+
+impl Gateway {
+    /// Creates a gateway that is idle until it is passed to a server and its replica becomes the leader.
+    pub fn new(options: GatewayOptions) -> Gateway {
+        let (view, pulses, metrics, coordinating, failover_blocker) = Default::default();
+        Gateway { options, view, pulses, metrics, coordinating, failover_blocker }
+    }
+
+    /// Notes that the caller's runtime reads an agent's stream. While it is behind, no agent is declared lost.
+    pub fn note_stream(&self) {
+        self.pulses.watch_current();
+    }
+
+    /// Adds its metrics to a registry that has the prefix `holdfast`.
+    pub fn register(&self, registry: &mut Registry) {
+        self.metrics.register(registry);
+    }
+
+    /// Why no egress IP could fail over now, with the remedy. Only the leader knows.
+    pub fn failover_blocker(&self) -> Option<String> {
+        self.failover_blocker.borrow().clone()
+    }
+
+    pub(super) fn set_failover_blocker(&self, blocker: Option<String>) {
+        self.metrics.failover_blocked.set(blocker.is_some().into());
+        if let (None, Some(why)) = (self.failover_blocker.send_replace(blocker.clone()), blocker) {
+            warn!(why, "egress IPs cannot fail over");
+        }
+    }
+
+    /// Sets the gauges, from the state of each session and of each address.
+    pub fn count(&self, sessions: &[&str], addresses: &[&str]) {
+        self.metrics.count_states(sessions, addresses);
+    }
+}

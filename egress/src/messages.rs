@@ -1,0 +1,101 @@
+//! The inputs and outputs of the leader's engines.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+use holdfast_bridge::gateway::{Realisation, SpeakerConfig, Update};
+use holdfast_statemachine::attachment::PutAgent;
+use holdfast_statemachine::{Action, Millis, Name};
+
+/// A leader that is this far behind did not run, or did not read the agents' streams.
+pub const STALL: Duration = Duration::from_millis(250);
+
+/// An agent has opened a stream.
+pub struct Hello {
+    /// The identity that the agent claims.
+    pub agent: PutAgent,
+    /// Its Pod, if its token names one.
+    pub pod_uid: Option<String>,
+    /// Its Node, if its token names one.
+    pub node_uid: Option<String>,
+    /// False if the stream was opened while this replica was still waiting to become the leader.
+    pub is_fresh: bool,
+}
+
+pub enum Input {
+    Opened {
+        stream: u64,
+        hello: Hello,
+    },
+    /// `is_renewed`: the renewer may have granted the lease that this heartbeat names.
+    Heartbeat {
+        node: Name,
+        stream: u64,
+        report: Box<v1::NodeReport>,
+        is_renewed: bool,
+    },
+    Closed {
+        node: Name,
+        stream: u64,
+    },
+    Kubernetes(Update),
+    Speaker(Name, Option<SpeakerConfig>),
+    ProposalEnded(Rows, Proposal),
+    /// An entry has changed Nodes, pools, Egresses or placements.
+    LedgerChanged,
+}
+
+/// What the runtime observes around one batch of inputs.
+#[derive(Clone, Copy)]
+pub struct Turn {
+    /// Read *before* the batch was taken, so that every heartbeat from before this time is in it.
+    pub now: Instant,
+    /// Read *after* the batch, so that its leases were armed before any later leader's election.
+    pub is_leader: bool,
+    pub wall_clock: Millis,
+    /// For how long heartbeats may have waited unread, ahead of the coordinator's queue.
+    pub lag: Duration,
+}
+
+pub enum Output {
+    /// These pass through the renewer, in their order.
+    Stream(u64, StreamOutput),
+    /// The runtime retries it until its outcome is certain. There is one at a time for each kind of rows.
+    Propose(Rows, Box<Action>),
+    /// The state of each IP of each Egress.
+    Status(BTreeMap<(Name, IpAddr), Realisation>),
+    /// Why no egress IP could fail over now.
+    FailoverBlocker(Option<String>),
+}
+
+pub enum StreamOutput {
+    Welcome(v1::Welcome),
+    /// This also closes the stream.
+    Refuse(String),
+    Order(Box<v1::NodeOrder>),
+    /// Lets the renewer answer the next heartbeat, if it comes before `until`. `number` is that of the last order.
+    Delegate {
+        until: Instant,
+        number: u64,
+    },
+    RevokeDelegation,
+    Close,
+}
+
+/// The rows that a command sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rows {
+    Sessions,
+    Witnesses,
+    Exclusions,
+}
+
+/// The outcome of a proposal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Proposal {
+    Committed,
+    /// The disks are full, and no attempt has reached the log.
+    Refused,
+}

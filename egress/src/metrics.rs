@@ -1,0 +1,62 @@
+//! The gateway's Prometheus metrics. No decision depends on them.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+
+type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
+
+/// Clones share their values.
+#[derive(Clone)]
+pub struct Metrics {
+    pub(crate) renewals: Counter,
+    pub(crate) moves: Labelled<Histogram>,
+    pub(crate) failover_blocked: Gauge,
+    sessions: Labelled<Gauge>,
+    addresses: Labelled<Gauge>,
+    bgp_peers: Labelled<Gauge>,
+}
+
+impl Default for Metrics {
+    fn default() -> Metrics {
+        let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
+        drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
+        let (renewals, failover_blocked, sessions, addresses, bgp_peers) = Default::default();
+        let metrics = Metrics { renewals, moves, failover_blocked, sessions, addresses, bgp_peers };
+        metrics.count_states(&[], &[]);
+        metrics.count_bgp_peers(0, 0);
+        metrics
+    }
+}
+
+impl Metrics {
+    pub fn register(&self, registry: &mut Registry) {
+        registry.register("gateway_sessions", "Agent sessions by state", self.sessions.clone());
+        registry.register("gateway_addresses", "Egress IPs by state", self.addresses.clone());
+        registry.register("gateway_renewals", "Agent leases granted or renewed by this replica", self.renewals.clone());
+        let help = "Duration of each step of an Egress IP move: release by the old Node, takeover by the new Node";
+        registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
+        registry.register("gateway_bgp_peers", "BGP sessions of all agents by state", self.bgp_peers.clone());
+        let help = "1 while too few witnesses respond for any egress IP to fail over";
+        registry.register("gateway_failover_blocked", help, self.failover_blocked.clone());
+    }
+
+    pub(super) fn count_bgp_peers(&self, established: i64, down: i64) {
+        self.bgp_peers.get_or_create(&[("state", "established")]).set(established);
+        self.bgp_peers.get_or_create(&[("state", "down")]).set(down);
+    }
+
+    /// Sets the gauges, from the state of each session and of each address.
+    pub fn count_states(&self, sessions: &[&str], addresses: &[&str]) {
+        for (gauges, states, all) in [
+            (&self.sessions, ["active", "withdrawn", "restarting", "vanished"], sessions),
+            (&self.addresses, ["realised", "unplaced", "pending", "blocked"], addresses),
+        ] {
+            for state in states {
+                gauges.get_or_create(&[("state", state)]).set(all.iter().map(|it| i64::from(*it == state)).sum());
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The engine that renews leases. It knows no Pod, no placement and no other Node, so no load can delay it.
+//!
+//! It only continues a lease that the coordinator has granted, and only while each heartbeat follows the previous one
+//! within a lease. The coordinator waits longer than that before it declares a Node lost, so the two need no lock.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+
+use crate::messages::{STALL, StreamOutput};
+
+pub struct Renewer {
+    lease: Duration,
+    /// By stream.
+    delegations: BTreeMap<u64, Delegation>,
+}
+
+struct Delegation {
+    until: Instant,
+    /// A renewal repeats the number of the last order, because it changes nothing that an agent acknowledges.
+    number: u64,
+}
+
+/// A heartbeat that may be answered once it is in the coordinator's queue.
+#[derive(Clone, Copy)]
+pub struct Renewal {
+    stream: u64,
+    lease_key: u32,
+    received: Instant,
+}
+
+impl Renewer {
+    pub fn new(lease: Duration) -> Renewer {
+        Renewer { lease, delegations: BTreeMap::new() }
+    }
+
+    /// Follows what the coordinator sends to a stream.
+    pub fn handle_output(&mut self, stream: u64, output: &StreamOutput) {
+        match output {
+            StreamOutput::Delegate { until, number } => {
+                let until = self.delegations.get(&stream).map_or(*until, |it| it.until.max(*until));
+                self.delegations.insert(stream, Delegation { until, number: *number });
+            }
+            StreamOutput::Order(order) => _ = self.delegations.entry(stream).and_modify(|it| it.number = order.number),
+            StreamOutput::RevokeDelegation | StreamOutput::Close => _ = self.delegations.remove(&stream),
+            StreamOutput::Welcome(_) | StreamOutput::Refuse(_) => {}
+        }
+    }
+
+    /// Returns `None` if the coordinator has to answer. A stopping agent needs a restart lease or a farewell from it.
+    pub fn begin_renewal(&self, stream: u64, report: &v1::NodeReport, now: Instant) -> Option<Renewal> {
+        self.delegations.get(&stream).filter(|it| now < it.until)?;
+        let is_routine = report.lease != 0 && report.last_lease_ms.is_none();
+        is_routine.then_some(Renewal { stream, lease_key: report.lease, received: now })
+    }
+
+    /// Returns the grant. `is_leader` and `now` must be read after the heartbeat was queued for the coordinator.
+    /// That has handled all inputs from before `caught_up`.
+    pub fn finish_renewal(
+        &mut self,
+        renewal: Renewal,
+        is_leader: bool,
+        caught_up: Instant,
+        now: Instant,
+    ) -> Option<v1::NodeOrder> {
+        let delegation = self.delegations.get_mut(&renewal.stream).filter(|it| is_leader && now < it.until)?;
+        delegation.until = renewal.received + self.lease;
+        Some(v1::NodeOrder {
+            number: delegation.number,
+            lease: renewal.lease_key,
+            is_leader_busy: now > caught_up + STALL,
+            ..v1::NodeOrder::default()
+        })
+    }
+}
+
+#[test]
+fn a_heartbeat_that_is_queued_late_or_by_a_deposed_leader_gets_no_grant() {
+    let (lease, start) = (Duration::from_secs(3), Instant::now());
+    let (mut renewer, report) = (Renewer::new(lease), v1::NodeReport { lease: 7, ..Default::default() });
+    assert!(renewer.begin_renewal(1, &report, start).is_none());
+    renewer.handle_output(1, &StreamOutput::Delegate { until: start + lease, number: 4 });
+    let renewal = renewer.begin_renewal(1, &report, start).expect("it is delegated");
+    assert_eq!(renewer.finish_renewal(renewal, true, start, start + lease), None);
+    assert_eq!(renewer.finish_renewal(renewal, false, start, start), None);
+    assert_eq!(renewer.finish_renewal(renewal, true, start, start).map(|it| (it.lease, it.number)), Some((7, 4)));
+}

@@ -1,0 +1,131 @@
+//! Decides when a Node is lost: after its lease and the margin, and only once the witnesses have cleared that moment.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::session::SessionState;
+use tracing::warn;
+
+use super::{HAND_OVER, Sessions};
+use crate::lease::{Agent, with_margin};
+use crate::placements::Placements;
+
+/// For how long vanished agents keep their placements, once most of the others are back.
+const MASS_FAILURE_GRACE: Duration = Duration::from_secs(10);
+/// A roll call takes a round trip. A lease that is not cleared after this long is reported.
+const OVERDUE: Duration = Duration::from_secs(1);
+/// The longest interval between two expiry scans in a large cluster.
+const SCAN_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+impl Sessions {
+    /// Extends every lease deadline by the time for which the leader was stalled, or did not lead.
+    pub fn extend_deadlines(&mut self, stall: Duration, now: Instant) {
+        self.agents.values_mut().filter(|agent| agent.is_leased()).for_each(|agent| agent.extend_deadline(stall, now));
+    }
+
+    /// Ends the sessions whose leases have run out. Returns whether anything has changed.
+    pub fn expire(&mut self, decided: &Placements, now: Instant) -> bool {
+        self.hand_overs.retain(|_, (at, _)| now < *at + HAND_OVER);
+        if self.watchlist.nodes().is_some() && now < self.next_expiry_check && !self.is_recovering {
+            return false;
+        }
+        self.call_idle_agents(now);
+        self.schedule_next_check(now);
+        self.agents
+            .retain(|_, it| it.has_stream() || [&it.wanted, &it.recorded, &it.proposed].iter().any(|it| it.is_some()));
+        let is_mass_failure = self.detect_mass_failure(now);
+        let has_progressed = self.poll_witnesses(decided, now);
+        let has_ended_some = self.end_cleared_sessions(decided, is_mass_failure, now);
+        self.report_overdue(now) || has_progressed || has_ended_some
+    }
+
+    fn call_idle_agents(&mut self, now: Instant) {
+        let lease = self.options.lease;
+        if self.watchlist.begins_roll_call(&self.agents, lease, now) {
+            let agents = self.agents.iter_mut();
+            self.pending_orders
+                .extend(agents.filter_map(|(node, it)| it.request_heartbeat(lease, now).then(|| node.clone())));
+        }
+    }
+
+    fn schedule_next_check(&mut self, now: Instant) {
+        let lease = self.options.lease;
+        let suspicions = self.agents.values().filter(|it| it.is_leased()).map(|it| it.suspect_at(lease));
+        self.next_expiry_check = suspicions.fold(now + SCAN_INTERVAL_MAX.min(lease / 3), Instant::min);
+    }
+
+    /// Whether so many leases end about now that the fault is more likely the leader's own network.
+    fn detect_mass_failure(&mut self, now: Instant) -> bool {
+        let count = |counts: &dyn Fn(&Agent) -> bool| self.agents.values().filter(|agent| counts(agent)).count();
+        let (all, lease) = (count(&|agent| agent.may_host_ips() || has_vanished(agent)), self.options.lease);
+        let are_many = |some: usize| some >= 2 && some * 100 >= all * self.options.vanish_share;
+        // Agents that fall silent together are lost up to a heartbeat apart.
+        let ends_now = |it: &Agent| it.lost_at < now + with_margin(lease) / 2 && now < it.lost_at + lease;
+        let is_mass_failure = are_many(count(&|it| (it.is_active() || has_vanished(it)) && ends_now(it)));
+        if is_mass_failure || are_many(count(&|it| has_vanished(it) || it.is_presumed_idle())) {
+            self.last_mass_failure = now;
+        }
+        is_mass_failure
+    }
+
+    /// Starts the roll calls for expired leases. Returns whether the doubt or the recovery after a restore has ended.
+    fn poll_witnesses(&mut self, decided: &Placements, now: Instant) -> bool {
+        let last_end = self.agents.values().filter(|it| has_expired(it, now)).map(|it| it.lost_at).max();
+        let has_doubt_ended = self.witnesses.review(decided, last_end, self.granted_end, now);
+        let has_recovered =
+            self.is_recovering && !self.witnesses.is_in_doubt() && !self.agents.values().any(Agent::is_unconfirmed);
+        self.is_recovering &= !has_recovered;
+        has_doubt_ended || has_recovered
+    }
+
+    /// Returns whether there were any.
+    fn end_cleared_sessions(&mut self, decided: &Placements, is_mass_failure: bool, now: Instant) -> bool {
+        let mut has_changed = false;
+        for (node, agent) in &mut self.agents {
+            // The agents of a backup's sessions may have left long ago, and not together.
+            let is_of_backup = self.is_recovering && agent.is_unconfirmed();
+            let may_return = || !is_of_backup && decided.nodes.get(node).is_some_and(|host| host.is_ready);
+            let is_cleared = has_expired(agent, now) && self.witnesses.have_cleared(agent.lost_at, now);
+            if is_cleared && agent.may_hold.is_none() && !is_of_backup && !self.watchlist.has(node) {
+                agent.presume_idle(now);
+            } else if is_cleared {
+                let placements_stay = agent.is_active() && may_return() && is_mass_failure;
+                warn!(%node, placements_stay, "agent lease expired");
+                agent.end_session(placements_stay, now);
+                self.witnesses.close(node);
+                self.pending_orders.insert(node.clone());
+            } else if has_vanished(agent) && (!may_return() || now >= self.last_mass_failure + MASS_FAILURE_GRACE) {
+                agent.wanted = None;
+            } else {
+                continue;
+            }
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    /// Notes the expired leases that the witnesses have not cleared, and why. Returns whether that has changed.
+    fn report_overdue(&mut self, now: Instant) -> bool {
+        let overdue = self.agents.iter().filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE);
+        let overdue: BTreeSet<Name> = overdue.map(|(node, _)| node.clone()).collect();
+        let mut remedy = String::new();
+        if !overdue.is_empty() || self.witnesses.is_in_doubt() {
+            remedy = self.witnesses.blocker(now).unwrap_or("the witnesses have just renewed a lease".to_owned());
+        }
+        for node in overdue.difference(&self.overdue).filter(|node| self.watchlist.has(node)) {
+            warn!(%node, why = remedy, "unresponsive agent may still hold a lease");
+        }
+        let has_changed = (&self.overdue, &self.remedy) != (&overdue, &remedy);
+        (self.overdue, self.remedy) = (overdue, remedy);
+        has_changed
+    }
+}
+
+fn has_expired(agent: &Agent, now: Instant) -> bool {
+    agent.is_leased() && now >= agent.lost_at
+}
+
+fn has_vanished(agent: &Agent) -> bool {
+    agent.state() == Some(&SessionState::Vanished)
+}

@@ -1,0 +1,225 @@
+//! The runtime of one Raft term. The renewer runs on the caller's thread, and the coordinator on one of its own.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use holdfast_api::v1::session_response::Response;
+use holdfast_api::{refused, v1};
+use holdfast_raft::Node;
+use holdfast_statemachine::Revision;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::coordinator::{Coordinator, TICK};
+use crate::gateway::Gateway;
+use crate::lease::millis;
+use crate::messages::{Input, Output, Proposal, Rows, StreamOutput, Turn};
+use crate::placements::Placements;
+use crate::recorder::propose;
+use crate::renewer::Renewer;
+use crate::streams::{Event, Responses};
+use crate::watchlist::SMALL_CLUSTER;
+
+/// The most requests that wait for the coordinator. Half are reserved for renewals, and last 100 Nodes for minutes.
+const QUEUE_MAX: usize = 65_536;
+/// The most changes of the ledger that are inspected. After more, it is read again in any case.
+const CHANGES_MAX: usize = 1_024;
+
+enum Request {
+    Input(Input),
+    Query(Box<dyn FnOnce(&Coordinator) + Send>),
+}
+
+/// The gateway during one Raft term in which this replica leads.
+#[derive(Clone)]
+pub struct Term {
+    node: Node,
+    number: u64,
+    gateway: Arc<Gateway>,
+    /// The coordinator has handled all that arrived before this time.
+    caught_up: watch::Sender<Instant>,
+}
+
+impl Term {
+    /// It does nothing until it is run. The ledger must be one that [`may_serve_agents`](crate::may_serve_agents).
+    pub fn new(node: Node, number: u64, gateway: Arc<Gateway>) -> Term {
+        Term { node, number, gateway, caught_up: watch::Sender::new(Instant::now()) }
+    }
+
+    /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the same term again.
+    pub async fn run(self, events: mpsc::Receiver<Event>) {
+        let ((requests, queued), (outputs, unsent)) = (mpsc::channel(QUEUE_MAX), mpsc::unbounded_channel());
+        let term = self.clone();
+        let coordinator = spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            runtime.expect("it needs no file and no thread").block_on(term.run_coordinator(queued, outputs));
+        });
+        self.gateway.note_stream();
+        self.run_renewer(events, requests, unsent).await;
+        if let Err(Ok(panic)) = coordinator.await.map_err(tokio::task::JoinError::try_into_panic) {
+            std::panic::resume_unwind(panic);
+        }
+    }
+
+    fn is_leader(&self) -> bool {
+        self.node.leads_now() == Some(self.number)
+    }
+
+    /// Ends when the coordinator does.
+    async fn run_renewer(
+        &self,
+        mut events: mpsc::Receiver<Event>,
+        requests: mpsc::Sender<Request>,
+        mut outputs: mpsc::UnboundedReceiver<(u64, StreamOutput)>,
+    ) -> Option<()> {
+        let (mut renewer, mut streams) = (Renewer::new(self.gateway.options.lease), HashMap::new());
+        loop {
+            let event = tokio::select! {
+                Some(event) = events.recv() => event,
+                output = outputs.recv() => {
+                    let (stream, output) = output?;
+                    renewer.handle_output(stream, &output);
+                    self.send_output(&mut streams, stream, output);
+                    continue;
+                }
+            };
+            let mut renewal = None;
+            let request = match event {
+                Event::Opened { hello, stream, responses } => {
+                    streams.insert(stream, responses);
+                    Request::Input(Input::Opened { stream, hello })
+                }
+                Event::Received { node, stream, report: Some(report) } => {
+                    renewal = renewer.begin_renewal(stream, &report, Instant::now()).map(|it| (stream, it));
+                    if !streams.contains_key(&stream) || (renewal.is_none() && requests.capacity() < QUEUE_MAX / 2) {
+                        streams.remove(&stream);
+                        continue;
+                    }
+                    Request::Input(Input::Heartbeat { node, stream, report, is_renewed: renewal.is_some() })
+                }
+                Event::Received { node, stream, report: None } => Request::Input(Input::Closed { node, stream }),
+                Event::Describe(answer) => {
+                    let view = self.gateway.view.clone();
+                    Request::Query(Box::new(move |it| {
+                        drop(answer.send(it.describe(view.selected_pods(), Instant::now())));
+                    }))
+                }
+                Event::Explain { pod, destination, answer } => Request::Query(Box::new(move |it| {
+                    drop(answer.send(it.explain_pod(&pod, destination, Instant::now())));
+                })),
+            };
+            requests.send(request).await.ok()?;
+            let caught_up = *self.caught_up.borrow();
+            if let Some((stream, renewal)) = renewal
+                && let Some(grant) = renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
+            {
+                self.send_output(&mut streams, stream, StreamOutput::Order(Box::new(grant)));
+            }
+        }
+    }
+
+    fn send_output(&self, streams: &mut HashMap<u64, Responses>, stream: u64, output: StreamOutput) {
+        let response = match output {
+            StreamOutput::Welcome(welcome) => Ok(Response::Welcome(welcome)),
+            StreamOutput::Refuse(why) => Err(refused(&why)),
+            StreamOutput::Order(order) => {
+                self.gateway.metrics.renewals.inc_by((order.lease != 0).into());
+                Ok(Response::Order(*order))
+            }
+            StreamOutput::Close => return drop(streams.remove(&stream)),
+            StreamOutput::Delegate { .. } | StreamOutput::RevokeDelegation => return,
+        };
+        let is_last = response.is_err();
+        let response = response.map(|it| Box::new(v1::SessionResponse { response: Some(it) }));
+        // An agent that misses an order has to start a new stream.
+        if streams.get(&stream).is_some_and(|it| it.try_send(response).is_err()) || is_last {
+            streams.remove(&stream);
+        }
+    }
+
+    /// Ends when the renewer does.
+    async fn run_coordinator(
+        &self,
+        mut requests: mpsc::Receiver<Request>,
+        outputs: mpsc::UnboundedSender<(u64, StreamOutput)>,
+    ) {
+        let Term { node, gateway, .. } = self;
+        let _exclusive = gateway.coordinating.lock().await;
+        let (mut updates, mut revisions, mut proposals) = (gateway.view.subscribe(), node.subscribe(), JoinSet::new());
+        let (mut revision, mut ticks) = (*revisions.borrow(), interval(TICK));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut coordinator = self.start_coordinator();
+        while !requests.is_closed() {
+            let first = tokio::select! {
+                request = requests.recv() => request,
+                Some(update) = updates.recv() => Some(Request::Input(Input::Kubernetes(update))),
+                Some(Ok((rows, ended))) = proposals.join_next() => Some(Request::Input(Input::ProposalEnded(rows, ended))),
+                Ok(()) = revisions.changed() => None,
+                _ = ticks.tick() => None,
+            };
+            let now = Instant::now();
+            let speakers = gateway.view.take_changed_speakers().into_iter();
+            let speakers = speakers.map(|node| Input::Speaker(node.clone(), gateway.view.speaker(&node)));
+            let newest = *revisions.borrow_and_update();
+            let changes = speakers.chain(self.has_relevant_change(revision, newest).then_some(Input::LedgerChanged));
+            revision = newest;
+            let queued = (0..requests.len()).map_while(|_| requests.try_recv().ok());
+            for request in first.into_iter().chain(queued).chain(changes.map(Request::Input)) {
+                match request {
+                    Request::Input(it) => {
+                        coordinator.handle_input(it, |uid| gateway.view.runs_on_host(uid), Instant::now());
+                    }
+                    Request::Query(answer) => answer(&coordinator),
+                }
+            }
+            if coordinator.needs_ledger() {
+                node.read(|ledger| coordinator.read_ledger(ledger));
+            }
+            let wall_clock = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+            let turn = Turn { now, is_leader: self.is_leader(), wall_clock, lag: gateway.pulses.lag(now) };
+            for output in coordinator.finish_turn(turn) {
+                self.execute_output(output, &outputs, &mut proposals);
+            }
+            self.caught_up.send_replace(now.checked_sub(turn.lag).unwrap_or(now));
+        }
+        gateway.set_failover_blocker(None);
+        gateway.count(&[], &[]);
+    }
+
+    fn start_coordinator(&self) -> Coordinator {
+        let (options, metrics) = (self.gateway.options, self.gateway.metrics.clone());
+        let cluster_id = self.node.cluster().map_or(0, |id| id.0);
+        // A failpoint of debug builds, by which agents idle in a test's small cluster.
+        let lets_idle = cfg!(debug_assertions) && std::env::var_os("FAILPOINT_LARGE_CLUSTER").is_some();
+        let small = if lets_idle { 0 } else { SMALL_CLUSTER };
+        self.node.read(|it| Coordinator::new(options, metrics, it, cluster_id, small, rand::random(), Instant::now()))
+    }
+
+    fn has_relevant_change(&self, after: Revision, newest: Revision) -> bool {
+        if newest <= after {
+            return false;
+        }
+        let changes = self.node.store().changes(after, CHANGES_MAX).unwrap_or_default();
+        changes.last().is_none_or(|last| last.revision < newest)
+            || changes.iter().any(|change| Placements::depends_on(&change.event))
+    }
+
+    fn execute_output(
+        &self,
+        output: Output,
+        streams: &mpsc::UnboundedSender<(u64, StreamOutput)>,
+        proposals: &mut JoinSet<(Rows, Proposal)>,
+    ) {
+        match output {
+            Output::Stream(stream, output) => drop(streams.send((stream, output))),
+            Output::Propose(rows, action) => {
+                let (node, term) = (self.node.clone(), self.number);
+                proposals.spawn(async move { (rows, propose(&node, term, *action).await) });
+            }
+            Output::Status(states) => self.gateway.view.publish(self.number, states),
+            Output::FailoverBlocker(why) => self.gateway.set_failover_blocker(why),
+        }
+    }
+}

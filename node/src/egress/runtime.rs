@@ -1,0 +1,125 @@
+//! Runs the session's engine on real streams, sockets and timers. Nothing here blocks on an nftables transaction.
+
+use std::future::pending;
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep_until;
+use tracing::{info, warn};
+
+use super::advertiser::Permits;
+use super::data_plane::Event;
+use super::failpoints::Failpoints;
+use super::fence::{Wanted, Written};
+use super::peers::Peers;
+use super::session::{Input, Output, Session};
+use super::standing::Standing;
+use super::state::State;
+use super::streams::Leader;
+
+/// The session's channels to the rest of the agent.
+pub struct Runtime {
+    pub leaders: mpsc::Receiver<Leader>,
+    pub peers: Peers,
+    pub to_writer: Sender<Option<Wanted>>,
+    pub from_writer: mpsc::UnboundedReceiver<io::Result<Written>>,
+    pub to_plane: Sender<Event>,
+    pub from_plane: mpsc::UnboundedReceiver<Standing>,
+    /// Names the lease that the agent is to leave behind.
+    pub stop: oneshot::Receiver<Duration>,
+    pub permits: Permits,
+    pub state: Arc<State>,
+    pub failpoints: Failpoints,
+}
+
+impl Runtime {
+    /// Ends after `stop` has named the last lease, or when another thread has failed.
+    pub async fn run(mut self, mut session: Session) -> io::Result<()> {
+        let (mut leader, mut next_probe) = (None::<Leader>, Instant::now());
+        let exited = |thread: &str| io::Error::other(format!("the {thread} thread has exited"));
+        loop {
+            let order = async { if let Some(leader) = &mut leader { leader.order().await } else { pending().await } };
+            let input = tokio::select! {
+                biased;
+                result = self.from_writer.recv() => Input::Committed(result.ok_or_else(|| exited("fence writer"))?),
+                status = self.from_plane.recv() => Input::DataPlane(Box::new(status.ok_or_else(|| exited("data plane"))?)),
+                Some(next) = self.leaders.recv() => {
+                    Input::Welcome(leader.insert(next).welcome, self.state.readings().routes.clone())
+                }
+                last_lease = &mut self.stop, if !self.stop.is_terminated() => Input::Stop(last_lease.unwrap_or_default()),
+                () = sleep_until(session.next_timer().into()) => {
+                    self.peers.attach();
+                    Input::Timer
+                }
+                order = order => match order {
+                    Ok(order) => Input::Order(Box::new(order)),
+                    Err(why) => {
+                        self.drop_stream(&mut leader, why);
+                        Input::StreamEnded
+                    }
+                },
+                () = sleep_until(next_probe.into()) => {
+                    self.peers.attach();
+                    next_probe = Instant::now() + self.peers.probe_period();
+                    Input::Probe
+                }
+                message = self.peers.receive() => Input::Peer(message),
+            };
+            let outputs = session.handle_input(input, Instant::now());
+            self.permits.follow(session.fence());
+            if outputs.into_iter().try_for_each(|it| self.execute_output(it, &mut leader)).is_break() {
+                return Ok(());
+            }
+            let mut readings = self.state.readings();
+            (readings.lease_end, readings.idle_until) = (session.fence().lease_end(), session.idle_until());
+        }
+    }
+
+    /// A thread that has exited is noticed by its other channel.
+    fn execute_output(&mut self, output: Output, leader: &mut Option<Leader>) -> ControlFlow<()> {
+        match output {
+            Output::Heartbeat(report) => {
+                self.state.readings().trouble = Some(report.trouble.clone()).filter(|why| !why.is_empty());
+                if let Some(leader) = leader {
+                    leader.send(*report);
+                }
+                self.failpoints.reach("sent");
+            }
+            Output::StreamTimedOut => self.drop_stream(leader, "the leader is not responding".to_owned()),
+            Output::Peer(node, message) => self.peers.send(&node, &message),
+            Output::Commit(transaction) => drop(self.to_writer.send(transaction)),
+            Output::DataPlane(event) => drop(self.to_plane.send(event)),
+            Output::Renewed { is_first_of_stream } => {
+                if is_first_of_stream {
+                    info!("the leader accepted the session");
+                    self.state.readings().refusal = None;
+                }
+                self.state.renewals.inc();
+            }
+            Output::Extended => _ = self.state.extensions.inc(),
+            Output::Lapsed => {
+                warn!("the lease expired; the kernel now drops packets from this Node's Egress IPs");
+                self.state.lapses.inc();
+            }
+            Output::Exit { has_farewell } => {
+                if !has_farewell {
+                    warn!("no response from a leader; this Node's Egress IPs will expire with the lease");
+                }
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn drop_stream(&self, leader: &mut Option<Leader>, why: String) {
+        let mut readings = self.state.readings();
+        if readings.refusal.as_ref() != Some(&why) {
+            warn!(why, "lost the stream to the leader");
+        }
+        (*leader, readings.refusal) = (None, Some(why));
+    }
+}

@@ -1,0 +1,76 @@
+//! Arms a lease, and then sends the heartbeat that names it.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use holdfast_api::v1;
+
+use super::{Output, REFUSED_MAX, Session};
+use crate::egress::desired_state::by_address;
+
+/// The most digests of routes in a heartbeat, which must stay below 4 MiB.
+const DIGESTS_MAX: usize = 16_000;
+
+impl Session {
+    pub(super) fn send_heartbeat(&mut self) {
+        let Some(mut report) = self.build_report() else {
+            return self.standing.report.hand_overs.clear();
+        };
+        self.failpoints.reach("arming");
+        let armed = self.arm_leases();
+        self.failpoints.reach("armed");
+        if let Some((_, why)) = self.refused.as_ref().filter(|(count, _)| *count >= REFUSED_MAX) {
+            why.clone_into(&mut report.trouble);
+        }
+        match armed {
+            Ok(key) => report.lease = key.unwrap_or(0),
+            Err(error) => {
+                report.trouble = error.to_string();
+                self.outputs.push(Output::Commit(None));
+            }
+        }
+        self.outputs.push(Output::Heartbeat(Box::new(report)));
+    }
+
+    /// Returns the key of the usual lease.
+    fn arm_leases(&mut self) -> io::Result<Option<u32>> {
+        if self.stopping.is_some() && self.restart_lease.is_none() {
+            self.restart_lease = self.fence.arm(true)?;
+        }
+        self.fence.arm(false)
+    }
+
+    fn build_report(&mut self) -> Option<v1::NodeReport> {
+        let (stream, standing) = (self.stream.as_mut()?, &mut self.standing);
+        let hand_overs = std::mem::take(&mut standing.report.hand_overs);
+        let mut report = v1::NodeReport { hand_overs, obeyed: stream.obeyed, ..standing.report.clone() };
+        let known: BTreeSet<_> = by_address(&report.carried, |it| &it.address).map(|(address, _)| address).collect();
+        for (address, &epoch) in self.fence.carried().iter().filter(|(address, _)| !known.contains(*address)) {
+            report.carried.push(v1::CarriedAddress { address: address.to_string(), epoch, ..Default::default() });
+        }
+        if !stream.has_granted && self.fence.is_leased() {
+            for it in &mut report.carried {
+                it.is_leased = it.address.parse().is_ok_and(|address| self.fence.carried().contains_key(&address));
+            }
+        }
+        let last = self.stopping.zip(self.fence.lengths()).map(|((_, last), lengths)| last.min(lengths.restart));
+        report.last_lease_ms = last.map(|last| u64::try_from(last.as_millis()).unwrap_or(u64::MAX));
+        report.applied = if standing.applied.stream == stream.received.stream { standing.applied.number } else { 0 };
+        if let Some(health) = &mut report.health {
+            (health.reached, health.unreached) = (self.probes.reached(), self.probes.unreached());
+        }
+        let mut witness = v1::WitnessReport {
+            is_candidate: self.options.asks_witnesses,
+            vouches: self.witness.vouches(),
+            generation: self.witness.generation(),
+            sets: Vec::new(),
+            received: stream.received.number,
+        };
+        if let Some(routes) = stream.unreported_routes.take() {
+            (witness.sets, report.routes) = (self.witness.sets().to_vec(), routes);
+            report.route_digests = self.route_digests.as_ref().filter(|it| it.by_address.len() <= DIGESTS_MAX).cloned();
+            report.topology_digests = self.topology.digests();
+        }
+        Some(v1::NodeReport { witness: Some(witness), ..report })
+    }
+}

@@ -1,0 +1,250 @@
+//! The agent's engine: it sends heartbeats, and updates the fence as the leader or the witnesses allow.
+//!
+//! Inputs and the time go in, and outputs come out. Two effects must be complete before the next step, and so are
+//! calls through an interface: the kernel's lease commands, and saving the witnesses' configuration.
+//!
+//! | file | does |
+//! |---|---|
+//! | `heartbeat` | arms a lease, and reports to the leader |
+//! | `orders` | takes the leader's orders, and grants leases |
+//! | `vouching` | renews the lease without a leader, and answers other agents |
+
+mod heartbeat;
+mod orders;
+mod vouching;
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use holdfast_api::pace::Pace;
+use holdfast_api::topology::Parts;
+use holdfast_api::v1::{self, PeerMessage};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::data_plane::Event;
+use super::failpoints::Failpoints;
+use super::fence::{Fence, Lengths, Wanted, Written};
+use super::options::GatewayOptions;
+use super::probes::Probes;
+use super::standing::{OrderId, Standing};
+use super::witness::Witness;
+
+/// How long a stopping agent waits for the leader's farewell.
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(4);
+/// How much longer an idle agent waits for an answer. It has no lease to lose, and a new connection would add a TLS
+/// handshake to the work of a busy leader. HTTP/2 pings find a dead connection sooner.
+const IDLE_RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
+/// How much longer an idle agent waits before it repeats a heartbeat.
+const IDLE_TICK: Duration = Duration::from_secs(4);
+/// After the kernel has refused so many transactions in a row, the Node says that it cannot host addresses.
+const REFUSED_MAX: u32 = 3;
+
+pub enum Input {
+    /// A leader has accepted a stream, which replaces the current one. The routes are those of selected Pods.
+    Welcome(v1::Welcome, Vec<v1::PodRoute>),
+    Order(Box<v1::NodeOrder>),
+    StreamEnded,
+    Peer(PeerMessage),
+    Committed(io::Result<Written>),
+    DataPlane(Box<Standing>),
+    /// The agent is to stop, and to leave a lease of this length.
+    Stop(Duration),
+    /// [`Session::next_timer`] has come.
+    Timer,
+    /// The peers are due for a probe.
+    Probe,
+}
+
+pub enum Output {
+    Heartbeat(Box<v1::NodeReport>),
+    /// The engine has left the stream, because the leader does not respond.
+    StreamTimedOut,
+    Peer(String, PeerMessage),
+    /// A transaction of the fence. `None` repairs the fence with the last one.
+    Commit(Option<Wanted>),
+    DataPlane(Event),
+    Renewed {
+        is_first_of_stream: bool,
+    },
+    Extended,
+    /// The lease has expired while the Node hosts IPs.
+    Lapsed,
+    Exit {
+        has_farewell: bool,
+    },
+}
+
+/// The active stream to the leader. Orders from any other are ignored.
+struct Stream {
+    lease: Duration,
+    pace: Pace,
+    /// The last order that has come.
+    received: OrderId,
+    /// The last order that the fence obeys. It is 0 until a grant has revoked whatever longer lease was in effect.
+    obeyed: u64,
+    /// The routes for the first heartbeat, until that is sent.
+    unreported_routes: Option<Vec<v1::PodRoute>>,
+    has_granted: bool,
+    /// A grant that waits for a removal from the fence, and whether it is the farewell.
+    grant: Option<(u32, bool)>,
+}
+
+pub struct Session {
+    options: GatewayOptions,
+    fence: Fence,
+    witness: Witness,
+    probes: Probes,
+    failpoints: Failpoints,
+    /// Draws nonces and jitter.
+    random: StdRng,
+    outputs: Vec<Output>,
+    stream: Option<Stream>,
+    streams: u64,
+    next_tick: Instant,
+    is_heartbeat_due: bool,
+    topology: Parts,
+    /// `None` until a leader has sent all routes.
+    route_digests: Option<v1::RouteDigests>,
+    /// Set if the last grant has made the agent idle: until when that counts in place of a lease.
+    idle_until: Option<Instant>,
+    /// The data plane's part of the next report.
+    standing: Standing,
+    /// Orders for the data plane that wait for the fence.
+    orders: Vec<Event>,
+    /// When the agent was asked to stop, and the lease that it is to leave behind.
+    stopping: Option<(Instant, Duration)>,
+    /// The key of that lease.
+    restart_lease: Option<u32>,
+    has_farewell: bool,
+    /// The lease state last sent to the data plane.
+    is_leased: bool,
+    /// How many transactions in a row the kernel has refused, and why.
+    refused: Option<(u32, String)>,
+}
+
+impl Session {
+    /// `seed` must be secret.
+    pub fn new(
+        options: GatewayOptions,
+        mut fence: Fence,
+        witness: Witness,
+        failpoints: Failpoints,
+        seed: [u8; 32],
+        now: Instant,
+    ) -> Session {
+        // This lets it renew a predecessor's lease during an outage.
+        if let Some(usual) = witness.lease() {
+            fence.set_lengths(Lengths { usual, restart: options.restart_lease });
+        }
+        Session {
+            options,
+            fence,
+            witness,
+            probes: Probes::default(),
+            failpoints,
+            random: StdRng::from_seed(seed),
+            outputs: Vec::new(),
+            stream: None,
+            streams: 0,
+            next_tick: now,
+            is_heartbeat_due: false,
+            route_digests: None,
+            topology: Parts::default(),
+            idle_until: None,
+            standing: Standing::default(),
+            orders: Vec::new(),
+            stopping: None,
+            restart_lease: None,
+            has_farewell: false,
+            is_leased: true,
+            refused: None,
+        }
+    }
+
+    pub fn handle_input(&mut self, input: Input, now: Instant) -> Vec<Output> {
+        match input {
+            Input::Welcome(welcome, routes) => self.follow_leader(welcome, routes, now),
+            Input::Order(order) => self.handle_order(*order, now),
+            Input::StreamEnded => self.stream = None,
+            Input::Peer(message) => self.handle_peer_message(&message, now),
+            Input::Committed(result) => self.handle_commit(result),
+            Input::DataPlane(mut status) => {
+                status.report.hand_overs.append(&mut self.standing.report.hand_overs);
+                (self.standing, self.is_heartbeat_due) = (*status, true);
+            }
+            Input::Stop(last_lease) => (self.stopping, self.is_heartbeat_due) = (Some((now, last_lease)), true),
+            Input::Timer if now >= self.next_tick => self.handle_tick(now),
+            Input::Timer => {}
+            Input::Probe => self.probe_peers(),
+        }
+        self.grant_lease();
+        self.outputs.extend(self.fence.take_transaction().map(|it| Output::Commit(Some(it))));
+        self.update_data_plane(now);
+        let has_farewell = self.has_farewell && self.fence.is_written();
+        if has_farewell || self.stopping.is_some_and(|(since, _)| now >= since + FAREWELL_TIMEOUT) {
+            self.outputs.push(Output::Exit { has_farewell });
+        } else if std::mem::take(&mut self.is_heartbeat_due) {
+            self.send_heartbeat();
+        }
+        std::mem::take(&mut self.outputs)
+    }
+
+    pub fn next_timer(&self) -> Instant {
+        if self.is_idle() && self.stopping.is_none() && self.refused.is_none() {
+            let (due, earliest) =
+                (self.stream.as_ref().and_then(|it| it.pace.idle_until()), self.next_tick + IDLE_TICK);
+            return due.map_or(earliest, |it| it.max(earliest));
+        }
+        let lapse = self.fence.lease_end().filter(|_| self.is_leased && !self.is_idle());
+        lapse.map_or(self.next_tick, |it| it.min(self.next_tick))
+    }
+
+    pub fn fence(&self) -> &Fence {
+        &self.fence
+    }
+
+    pub fn idle_until(&self) -> Option<Instant> {
+        self.idle_until
+    }
+
+    /// Whether the Node needs no lease.
+    fn is_idle(&self) -> bool {
+        self.idle_until.is_some() && self.fence.carried().is_empty()
+    }
+
+    fn follow_leader(&mut self, welcome: v1::Welcome, routes: Vec<v1::PodRoute>, now: Instant) {
+        let lease = Duration::from_millis(welcome.lease_ms);
+        let restart = welcome.restart_lease_ms.map_or(Duration::MAX, Duration::from_millis);
+        self.fence.set_lengths(Lengths { usual: lease, restart: restart.min(self.options.restart_lease) });
+        self.outputs.push(Output::DataPlane(Event::LeaseLength(lease)));
+        self.streams += 1;
+        self.stream = Some(Stream {
+            lease,
+            pace: Pace::new(lease, now),
+            received: OrderId { stream: self.streams, number: 0 },
+            obeyed: 0,
+            unreported_routes: Some(routes),
+            has_granted: false,
+            grant: None,
+        });
+        self.is_heartbeat_due = true;
+    }
+
+    fn handle_tick(&mut self, now: Instant) {
+        let lease = self.fence.lengths().map(|it| it.usual);
+        self.next_tick = now + Pace::heartbeat(lease.unwrap_or(Duration::MAX));
+        if self.refused.is_some() {
+            self.outputs.push(Output::Commit(None));
+        }
+        if let Some(lease) = lease.filter(|_| !self.witness.has_leader(now)) {
+            self.renew_without_leader(lease, now);
+        }
+        let timeout = if self.is_idle() { IDLE_RESPONSE_TIMEOUT } else { Duration::ZERO };
+        if self.stream.take_if(|stream| now > stream.pace.deadline() + timeout).is_some() {
+            self.outputs.push(Output::StreamTimedOut);
+        }
+        let idle_until = self.stream.as_ref().and_then(|stream| stream.pace.idle_until());
+        self.is_heartbeat_due = self.stopping.is_some() || idle_until.is_none_or(|until| until <= now);
+    }
+}

@@ -1,0 +1,110 @@
+//! Applies the leader's orders: first to the fence, then to the lease, and last to the data plane.
+
+use std::io;
+use std::mem::{replace, take};
+use std::time::Instant;
+
+use holdfast_api::gateway::digest_route;
+use holdfast_api::v1;
+use rand::RngExt;
+use tracing::warn;
+
+use super::{Output, REFUSED_MAX, Session};
+use crate::egress::data_plane::Event;
+use crate::egress::desired_state::by_address;
+use crate::egress::fence::{Epochs, Written};
+
+impl Session {
+    pub(super) fn handle_order(&mut self, mut order: v1::NodeOrder, now: Instant) {
+        let Some(stream) = &mut self.stream else { return };
+        self.failpoints.reach("answered");
+        stream.pace.record_order(&order, now, self.random.random());
+        self.topology.join(&mut order);
+        stream.received.number = take(&mut order.number);
+        let (lease, is_farewell) = (take(&mut order.lease), take(&mut order.farewell));
+        if lease != 0 {
+            stream.grant = Some((lease, is_farewell));
+            self.witness.note_grant(stream.lease, take(&mut order.is_leader_busy), now);
+            self.idle_until = (take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());
+        }
+        if let Some(all) = &order.assignments {
+            let carried: Epochs = by_address(&all.items, |it| &it.address).map(|(at, it)| (at, it.epoch)).collect();
+            self.fence.set_carried(carried);
+        }
+        if let Some(Err(error)) = order.witnesses.take().map(|config| self.witness.configure(config)) {
+            warn!(%error, "cannot save the new witnesses; the previous ones stay in effect");
+        }
+        self.is_heartbeat_due = take(&mut order.report_now);
+        let id = stream.received;
+        if order != v1::NodeOrder::default() {
+            self.update_route_digests(&order);
+            self.orders.push(Event::Order(id, Box::new(order)));
+        }
+    }
+
+    fn update_route_digests(&mut self, order: &v1::NodeOrder) {
+        if order.all_routes {
+            self.route_digests = Some(v1::RouteDigests::default());
+        }
+        let Some(digests) = &mut self.route_digests else { return };
+        for address in &order.ended_routes {
+            digests.by_address.remove(address);
+        }
+        digests.by_address.extend(order.routes.iter().map(|it| (it.address.clone(), digest_route(it))));
+    }
+
+    pub(super) fn handle_commit(&mut self, written: io::Result<Written>) {
+        let before = self.fence.carried().len();
+        match written.and_then(|it| self.fence.note_written(it)) {
+            Ok(has_new_rules) => {
+                self.refused = None;
+                self.restart_lease.take_if(|_| has_new_rules);
+                let has_removed = self.fence.carried().len() < before;
+                if has_removed {
+                    self.failpoints.reach("fenced");
+                } else if !self.orders.is_empty() && self.fence.is_written() {
+                    self.failpoints.reach("assigned");
+                }
+                self.is_heartbeat_due = has_new_rules || has_removed;
+            }
+            Err(error) => {
+                let count = self.refused.take().map_or(0, |(count, _)| count).saturating_add(1);
+                if count <= REFUSED_MAX {
+                    warn!(%error, "failed to program the fence");
+                }
+                self.refused = Some((count, error.to_string()));
+            }
+        }
+    }
+
+    /// Activates the lease that the leader has granted, once every removal from the fence is committed.
+    pub(super) fn grant_lease(&mut self) {
+        let Some(stream) = &mut self.stream else { return };
+        if let Some((usual, is_farewell)) = stream.grant.take_if(|_| self.fence.may_grant()) {
+            // The ledger has the restart lease only if the Node keeps its addresses.
+            let last = self.restart_lease.filter(|_| is_farewell && !self.fence.carried().is_empty());
+            if matches!(self.fence.grant(last.unwrap_or(usual)), Ok(true)) {
+                self.has_farewell = is_farewell;
+                self.outputs.push(Output::Renewed { is_first_of_stream: !replace(&mut stream.has_granted, true) });
+                self.failpoints.reach("renewed");
+            }
+        }
+        if stream.has_granted && self.fence.is_written() {
+            stream.obeyed = stream.received.number;
+        }
+    }
+
+    /// Passes on the orders that the fence enforces, and the state of the lease.
+    pub(super) fn update_data_plane(&mut self, now: Instant) {
+        if self.fence.is_written() {
+            self.outputs.extend(self.orders.drain(..).map(Output::DataPlane));
+        }
+        // The data plane of an idle agent has nothing to withdraw, and is spared two passes for each heartbeat.
+        let is_leased =
+            self.is_idle() || self.fence.is_inherited() || self.fence.lease_end().is_some_and(|end| now < end);
+        if replace(&mut self.is_leased, is_leased) != is_leased {
+            self.outputs.extend((!is_leased && !self.fence.carried().is_empty()).then_some(Output::Lapsed));
+            self.outputs.push(Output::DataPlane(Event::Leased(is_leased)));
+        }
+    }
+}

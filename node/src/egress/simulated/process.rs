@@ -1,0 +1,126 @@
+//! An agent's process in virtual time: the real engine on a modelled kernel and data plane.
+
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1::{self, PeerMessage};
+
+use super::plane::Plane;
+use crate::egress::failpoints::Failpoints;
+use crate::egress::fence::Wanted;
+use crate::egress::fence::simulated::Kernel;
+use crate::egress::options::GatewayOptions;
+use crate::egress::session::{Input, Output, Session};
+use crate::egress::witness::Witness;
+
+/// What a Node keeps from one agent to the next, until it reboots.
+#[derive(Default)]
+pub struct Boot {
+    pub kernel: Kernel,
+    /// The routes that the kernel steers and translates by.
+    pub routes: Vec<v1::PodRoute>,
+    /// The agent's file of witnesses.
+    pub witnesses: Arc<Mutex<v1::WitnessConfig>>,
+}
+
+/// An event from outside the process.
+pub enum Stimulus {
+    Welcome(v1::Welcome),
+    Order(Box<v1::NodeOrder>),
+    StreamEnded,
+    Peer(PeerMessage),
+    Terminate,
+    /// The kernel commits the oldest pending transaction.
+    Commit,
+    Timer,
+    Probe,
+}
+
+/// What the process does to the outside.
+pub enum Effect {
+    Heartbeat(Box<v1::NodeReport>),
+    CloseStream,
+    Peer(String, PeerMessage),
+    Exit,
+}
+
+pub struct Process {
+    session: Session,
+    plane: Plane,
+    restart_lease: Duration,
+    transactions: VecDeque<Wanted>,
+}
+
+impl Process {
+    pub fn start(
+        node: &str,
+        options: GatewayOptions,
+        boot: &Boot,
+        seed: [u8; 32],
+        now: Instant,
+    ) -> io::Result<Process> {
+        let (fence, file) = (boot.kernel.open_fence()?, boot.witnesses.clone());
+        let config = file.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let save = move |it: &v1::WitnessConfig| {
+            file.lock().unwrap_or_else(PoisonError::into_inner).clone_from(it);
+            Ok(())
+        };
+        let witness = Witness::new(node.to_owned(), config, Box::new(save));
+        Ok(Process {
+            plane: Plane::new(node.to_owned(), &fence, Rc::default()),
+            restart_lease: options.restart_lease,
+            session: Session::new(options, fence, witness, Failpoints::default(), seed, now),
+            transactions: VecDeque::new(),
+        })
+    }
+
+    pub fn has_transaction(&self) -> bool {
+        !self.transactions.is_empty()
+    }
+
+    pub fn is_timer_due(&self, now: Instant) -> bool {
+        now >= self.session.next_timer() || self.plane.due().is_some_and(|due| now >= due)
+    }
+
+    pub fn handle_stimulus(&mut self, stimulus: Stimulus, boot: &mut Boot, now: Instant) -> Vec<Effect> {
+        let (mut effects, mut next) = (Vec::new(), self.convert_stimulus(stimulus, boot));
+        while let Some(input) = next.take() {
+            let mut has_plane_run = self.plane.due().is_some_and(|due| now >= due);
+            for output in self.session.handle_input(input, now) {
+                match output {
+                    Output::Heartbeat(report) => effects.push(Effect::Heartbeat(report)),
+                    Output::StreamTimedOut => effects.push(Effect::CloseStream),
+                    Output::Peer(node, message) => effects.push(Effect::Peer(node, message)),
+                    Output::Commit(transaction) => self.transactions.extend(transaction),
+                    Output::DataPlane(event) => {
+                        self.plane.handle_event(event, now);
+                        has_plane_run = true;
+                    }
+                    Output::Exit { .. } => effects.push(Effect::Exit),
+                    Output::Renewed { .. } | Output::Extended | Output::Lapsed => {}
+                }
+            }
+            if has_plane_run {
+                self.plane.programmed_routes().into_iter().for_each(|routes| boot.routes = routes);
+                next = self.plane.poll_status(now).map(|it| Input::DataPlane(Box::new(it)));
+            }
+        }
+        effects
+    }
+
+    fn convert_stimulus(&mut self, stimulus: Stimulus, boot: &Boot) -> Option<Input> {
+        Some(match stimulus {
+            Stimulus::Welcome(welcome) => Input::Welcome(welcome, self.plane.selected_routes()),
+            Stimulus::Order(order) => Input::Order(order),
+            Stimulus::StreamEnded => Input::StreamEnded,
+            Stimulus::Peer(message) => Input::Peer(message),
+            Stimulus::Terminate => Input::Stop(self.restart_lease),
+            Stimulus::Commit => Input::Committed(Ok(boot.kernel.commit(self.transactions.pop_front()?)?)),
+            Stimulus::Timer => Input::Timer,
+            Stimulus::Probe => Input::Probe,
+        })
+    }
+}

@@ -1,0 +1,142 @@
+//! The Kubernetes objects, and what the bridge makes of them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use holdfast_bridge::gateway::{Cluster, ClusterNode, PodAddress, Realisation, Realised, Update};
+use holdfast_egress::engine::NO_WITNESS_LABEL;
+use holdfast_statemachine::adopt::AdoptItem;
+use holdfast_statemachine::command::{
+    DeleteEgress, DeleteNode, EgressItem, Kubelet, PutEgress, PutNode, PutPool, RangeSpec, Selector, Tenants, Undrain,
+};
+use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId, PoolKind};
+
+/// The number of egress IPs.
+pub const IPS: u8 = 3;
+
+pub fn egress_ip(number: u8) -> IpAddr {
+    [192, 0, 2, number + 1].into()
+}
+
+#[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
+pub struct NodeObject {
+    pub is_deleted: bool,
+    /// How often it has registered again.
+    pub uid: u32,
+    pub is_cordoned: bool,
+    pub is_no_witness: bool,
+    pub is_out_of_service: bool,
+}
+
+/// Each IP belongs to one Egress, which selects one Pod on each Node.
+pub struct Api {
+    pub nodes: Vec<NodeObject>,
+    /// For each IP, how often its Egress and its Pods were replaced by others.
+    pub generations: [u8; IPS as usize],
+    pub status: BTreeMap<(Name, IpAddr), Realisation>,
+    pub has_changed: bool,
+}
+
+impl Api {
+    pub fn new(nodes: usize) -> Api {
+        let nodes = (0..nodes).map(|_| NodeObject::default()).collect();
+        Api { nodes, generations: Default::default(), status: BTreeMap::new(), has_changed: true }
+    }
+
+    pub fn edit_node(&mut self, number: usize) -> &mut NodeObject {
+        self.has_changed = true;
+        &mut self.nodes[number]
+    }
+
+    /// Later Egresses of an IP sort after earlier ones.
+    pub fn egress_name(&self, ip: u8) -> Name {
+        format!("e{ip}-{:03}", self.generations[usize::from(ip)]).into()
+    }
+
+    /// The Node that the status shows as an IP's host.
+    pub fn shown_host(&self, ip: u8) -> Option<&Name> {
+        let state = &self.status.get(&(self.egress_name(ip), egress_ip(ip)))?.state;
+        if let Realised::On(node) = state { Some(node) } else { None }
+    }
+
+    fn list_nodes(&self) -> impl Iterator<Item = (u8, Name, &NodeObject)> {
+        let existing = (0..).zip(&self.nodes).filter(|(_, it)| !it.is_deleted);
+        existing.map(|(number, it)| (number, format!("n{number}").into(), it))
+    }
+
+    pub fn list_pods(&self) -> BTreeMap<IpAddr, PodAddress> {
+        let pods = self.list_nodes().flat_map(|(number, node, _)| (0..IPS).map(move |ip| (number, node.clone(), ip)));
+        let pod = |(number, node, ip)| {
+            let address = IpAddr::from([10, number, ip, self.generations[usize::from(ip)]]);
+            let (uid, egress) = (address.to_string().into(), Some(self.egress_name(ip)));
+            (address, PodAddress { node, uid, egress, by_destination: std::iter::empty().collect(), is_orphan: false })
+        };
+        pods.map(pod).collect()
+    }
+
+    /// The update for a coordinator that knows these Pods.
+    pub fn build_update(&self, known: Option<&BTreeMap<IpAddr, PodAddress>>) -> Update {
+        let mut pods: BTreeMap<_, _> = known.into_iter().flat_map(BTreeMap::keys).map(|it| (*it, None)).collect();
+        for (address, pod) in self.list_pods() {
+            if pods.remove(&address).is_none() {
+                pods.insert(address, Some(pod));
+            }
+        }
+        let nodes = self.list_nodes().map(|(number, name, it)| {
+            let addresses = vec![[172, 16, 0, number].into()];
+            (name, ClusterNode { addresses, leaving: it.is_cordoned, cordoned: it.is_cordoned })
+        });
+        let cluster = Some(Cluster { nodes: nodes.collect(), ..Cluster::default() });
+        Update { whole: known.is_none(), pods: pods.into_iter().collect(), cluster, awaited: Vec::new() }
+    }
+
+    /// The commands that make a ledger match the objects. An import also takes the placements from the status.
+    pub fn build_commands(&self, ledger: &Ledger) -> Vec<Action> {
+        let tables = ledger.tables();
+        let mut actions = vec![Action::PutPool(pool())];
+        for (name, row) in tables.nodes().iter().filter(|(name, _)| self.list_nodes().all(|it| it.1 != **name)) {
+            actions.push(Action::DeleteNode(DeleteNode { name: name.clone(), uid: row.uid.clone() }));
+        }
+        for (_, name, it) in self.list_nodes() {
+            let labels = it.is_no_witness.then(|| (NO_WITNESS_LABEL.into(), "true".into())).into_iter().collect();
+            let kubelet = if it.is_out_of_service { Kubelet::OutOfService } else { Kubelet::Ready };
+            let (uid, ready) = (it.uid.to_string().into(), !it.is_out_of_service);
+            actions.push(Action::PutNode(PutNode { name, uid, labels, ready, capacity: None, kubelet }));
+        }
+        for name in tables.egresses().keys().filter(|name| (0..IPS).all(|ip| self.egress_name(ip) != **name)) {
+            actions.push(Action::DeleteEgress(DeleteEgress { name: name.clone(), uid: name.clone() }));
+        }
+        if tables.adoption().is_some_and(|it| it.complete) {
+            actions.extend((0..IPS).map(|ip| Action::PutEgress(self.put_egress(ip))));
+            return actions;
+        }
+        for ip in 0..IPS {
+            let (put, host) = (self.put_egress(ip), self.shown_host(ip).cloned());
+            actions.extend(host.clone().map(|node| Action::Undrain(Undrain { node })));
+            let placed = host.map(|node| (egress_ip(ip), node)).into_iter().collect();
+            actions.push(Action::Adopt(Adopt::Held(vec![AdoptItem::Egress { put, chosen: Vec::new(), placed }])));
+        }
+        actions.push(Action::Adopt(Adopt::End));
+        actions
+    }
+
+    fn put_egress(&self, ip: u8) -> PutEgress {
+        let items = vec![EgressItem { pool: Some("lan".into()), address: Some(egress_ip(ip)) }];
+        let name = self.egress_name(ip);
+        PutEgress { uid: name.clone(), name, created: Some(0), plural: false, items, rest: Name::default() }
+    }
+}
+
+fn pool() -> PutPool {
+    PutPool {
+        pool: PoolId { kind: PoolKind::ExternalIpPool, name: "lan".into() },
+        uid: "lan".into(),
+        ranges: vec![RangeSpec::Cidr("192.0.2.0/28".into())],
+        subnet: None,
+        node_selector: Selector::default(),
+        cool_down: 0,
+        strict: false,
+        tenants: Tenants::default(),
+    }
+}

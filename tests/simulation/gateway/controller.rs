@@ -1,0 +1,257 @@
+//! The real ledger on a modelled log, and the engines of its leader, joined as `Term` joins them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_bridge::gateway::PodAddress;
+use holdfast_egress::engine::{
+    Coordinator, Input, Metrics, Output, Placements, Proposal, Renewer, Rows, StreamOutput, Turn,
+};
+use holdfast_egress::{GatewayOptions, may_serve_agents};
+use holdfast_statemachine::command::RaiseRules;
+use holdfast_statemachine::rules::NEWEST;
+use holdfast_statemachine::session::Liveness;
+use holdfast_statemachine::store::restored_rows;
+use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Row, Source};
+use rand::RngExt;
+
+use crate::api::Api;
+use crate::machine::{Machine, NodeFault, RESTART_LEASE};
+use crate::network::{Network, Request, pop_due};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ControllerFault {
+    NoLeader,
+    /// The leader has lost its quorum, and will lead the same term again.
+    NoQuorum,
+    Paused,
+    /// Only the coordinator is busy.
+    Stalled,
+    DisksFull,
+    ApiDown,
+    /// The bridge has listed the objects, but may not write to the ledger yet.
+    ImportDelayed,
+}
+
+struct Leader {
+    coordinator: Coordinator,
+    renewer: Renewer,
+    last_turn: Instant,
+    inputs: VecDeque<Input>,
+    proposals: VecDeque<(Instant, (Rows, Action))>,
+    listed_pods: Option<BTreeMap<IpAddr, PodAddress>>,
+}
+
+pub struct Controller {
+    pub options: GatewayOptions,
+    pub small_cluster: usize,
+    pub ledger: Ledger,
+    pub faults: BTreeMap<ControllerFault, Instant>,
+    pub failover_blocker: Option<String>,
+    cluster_id: u64,
+    index: u64,
+    term: u64,
+    leader: Option<Leader>,
+}
+
+impl Controller {
+    pub fn new(network: &Network) -> Controller {
+        let options = GatewayOptions {
+            liveness: Liveness::Session,
+            lease: Duration::from_secs(3),
+            restart_lease: RESTART_LEASE,
+            election: Duration::from_secs(1),
+            vanish_share: 50,
+        };
+        let (small_cluster, faults, failover_blocker, cluster_id, index, leader) = Default::default();
+        let mut controller = Controller {
+            options,
+            small_cluster,
+            ledger: Ledger::new(),
+            faults,
+            failover_blocker,
+            cluster_id,
+            index,
+            term: 1,
+            leader,
+        };
+        controller.restore(None, network);
+        controller
+    }
+
+    pub fn has_fault(&self, fault: ControllerFault) -> bool {
+        self.faults.contains_key(&fault)
+    }
+
+    fn is_leading(&self) -> bool {
+        ![ControllerFault::NoLeader, ControllerFault::NoQuorum, ControllerFault::Paused]
+            .into_iter()
+            .any(|it| self.has_fault(it))
+    }
+
+    pub fn can_write(&self) -> bool {
+        self.is_leading() && !self.has_fault(ControllerFault::DisksFull)
+    }
+
+    /// The term of a leader that accepts streams.
+    pub fn serving_term(&self) -> Option<u64> {
+        (self.leader.is_some() && self.is_leading()).then_some(self.term)
+    }
+
+    /// Commits an entry. Returns whether the ledger has accepted all its commands.
+    pub fn commit(&mut self, actions: Vec<Action>, network: &Network) -> bool {
+        let commands =
+            actions.into_iter().map(|action| Command { source: Source::Kubernetes, only_in_term: None, action });
+        self.index += 1;
+        let entry = Entry {
+            index: self.index,
+            term: self.term,
+            proposed_at: network.wall_clock(),
+            commands: commands.collect(),
+        };
+        let applied = self.ledger.apply(&entry);
+        applied.changes.iter().for_each(|change| network.trace(&change.event));
+        if applied.changes.iter().any(|it| Placements::depends_on(&it.event)) {
+            self.leader.iter_mut().for_each(|it| it.inputs.push_back(Input::LedgerChanged));
+        }
+        applied.outcomes.iter().all(Result::is_ok)
+    }
+
+    /// Ends the term. Its pending proposals may still commit, and its streams may be left open.
+    pub fn depose_leader(&mut self, next_election: Instant, network: &mut Network) {
+        for (_, (_, action)) in self.leader.take().into_iter().flat_map(|it| it.proposals) {
+            if network.random.random() && !self.has_fault(ControllerFault::DisksFull) {
+                self.commit(vec![action], network);
+            }
+        }
+        if network.random.random() {
+            let streams: Vec<u64> = network.streams.keys().copied().collect();
+            for id in streams {
+                network.send_response(id, StreamOutput::Close);
+            }
+        }
+        self.faults.retain(|fault, _| *fault >= ControllerFault::DisksFull);
+        self.faults.insert(ControllerFault::NoLeader, next_election);
+        (self.term, self.failover_blocker) = (self.term + 1, None);
+    }
+
+    /// The rows that `holdfast snapshot restore` makes of a backup of this moment.
+    pub fn back_up(&self) -> Vec<(Key, Row)> {
+        restored_rows(self.ledger.tables(), self.ledger.tables().clock().revision + 1_000_000_000)
+    }
+
+    /// Without a backup, this is a new install.
+    pub fn restore(&mut self, backup: Option<Vec<(Key, Row)>>, network: &Network) {
+        self.cluster_id += 1;
+        self.ledger = Ledger::from_rows(backup.unwrap_or_default()).expect("a ledger has written them");
+        if self.ledger.tables().adoption().is_none() {
+            let begin = Action::Adopt(Adopt::Begin { mode: Mode::Standalone });
+            assert!(self.commit(vec![Action::RaiseRules(RaiseRules { to: NEWEST }), begin], network));
+        }
+    }
+
+    /// Ends faults, runs the bridge, and elects a leader.
+    pub fn advance_time(&mut self, api: &mut Api, network: &mut Network) {
+        self.faults.retain(|_, until| network.now < *until);
+        let has_api = self.is_leading() && !self.has_fault(ControllerFault::ApiDown);
+        let may_sync = has_api && self.can_write() && !self.has_fault(ControllerFault::ImportDelayed);
+        let has_synced = may_sync && std::mem::take(&mut api.has_changed);
+        if has_synced {
+            assert!(self.commit(api.build_commands(&self.ledger), network));
+        } else if self.can_write() && self.ledger.next_deadline().is_some_and(|due| due <= network.wall_clock()) {
+            self.commit(Vec::new(), network);
+        }
+        if let Some(leader) = self.leader.as_mut().filter(|it| has_api && (has_synced || it.listed_pods.is_none())) {
+            leader.inputs.push_back(Input::Kubernetes(api.build_update(leader.listed_pods.as_ref())));
+            leader.listed_pods = Some(api.list_pods());
+        }
+        if self.leader.is_none() && self.is_leading() && may_serve_agents(&self.ledger) {
+            let Controller { options, cluster_id, small_cluster, .. } = *self;
+            let (seed, now) = (network.random.random(), network.now);
+            let coordinator =
+                Coordinator::new(options, Metrics::default(), &self.ledger, cluster_id, small_cluster, seed, now);
+            let (inputs, proposals, listed_pods) = Default::default();
+            self.leader = Some(Leader {
+                coordinator,
+                renewer: Renewer::new(options.lease),
+                last_turn: now,
+                inputs,
+                proposals,
+                listed_pods,
+            });
+            // A new leader has to list the Pods.
+            self.faults.entry(ControllerFault::ApiDown).or_insert_with(|| network.draw_time(800));
+        }
+        network.streams.retain(|_, it| it.is_open_at_agent || (it.term == self.term && !it.requests.is_empty()));
+    }
+
+    /// Handles what has arrived. The coordinator takes a turn if there is an input, or in any case on a tick.
+    pub fn run_leader(&mut self, is_tick: bool, api: &mut Api, machines: &[Machine], network: &mut Network) {
+        if self.has_fault(ControllerFault::Paused) {
+            return;
+        }
+        self.run_renewer(machines, network);
+        self.end_proposals(network);
+        let (is_stalled, is_leader, now) = (self.has_fault(ControllerFault::Stalled), self.is_leading(), network.now);
+        let Some(leader) = self.leader.as_mut().filter(|it| !is_stalled && (is_tick || !it.inputs.is_empty())) else {
+            return;
+        };
+        let is_pod_running = |uid: &str| machines.iter().any(|it| *it.name == *uid && it.is_pod_running());
+        leader.inputs.drain(..).for_each(|input| leader.coordinator.handle_input(input, is_pod_running, now));
+        if leader.coordinator.needs_ledger() {
+            leader.coordinator.read_ledger(&self.ledger);
+        }
+        leader.last_turn = now;
+        let turn = Turn { now, is_leader, wall_clock: network.wall_clock(), lag: Duration::ZERO };
+        for output in leader.coordinator.finish_turn(turn) {
+            match output {
+                Output::Stream(id, output) => {
+                    leader.renewer.handle_output(id, &output);
+                    network.send_response(id, output);
+                }
+                Output::Propose(rows, action) => {
+                    let is_refused = self.faults.contains_key(&ControllerFault::DisksFull);
+                    let due = if is_refused { now + Duration::from_millis(500) } else { network.draw_arrival() };
+                    leader.proposals.push_back((due, (rows, *action)));
+                }
+                Output::Status(status) => api.status = status,
+                Output::FailoverBlocker(why) => self.failover_blocker = why,
+            }
+        }
+    }
+
+    fn run_renewer(&mut self, machines: &[Machine], network: &mut Network) -> Option<()> {
+        let (is_leader, now, leader) = (self.is_leading(), network.now, self.leader.as_mut()?);
+        loop {
+            let (stream, node, request) = network.streams.iter_mut().find_map(|(id, it)| {
+                let machine = &machines[it.machine];
+                let is_cut = it.term != self.term || machine.has_fault(NodeFault::CutToLeader);
+                if is_cut { None } else { pop_due(&mut it.requests, now).map(|it| (*id, machine.name.clone(), it)) }
+            })?;
+            leader.inputs.push_back(match request {
+                Request::Hello(hello) => Input::Opened { stream, hello },
+                Request::Close => Input::Closed { node, stream },
+                Request::Heartbeat(report) => {
+                    let renewal = leader.renewer.begin_renewal(stream, &report, now);
+                    if let Some(grant) =
+                        renewal.and_then(|it| leader.renewer.finish_renewal(it, is_leader, leader.last_turn, now))
+                    {
+                        network.send_response(stream, StreamOutput::Order(Box::new(grant)));
+                    }
+                    Input::Heartbeat { node, stream, report, is_renewed: renewal.is_some() }
+                }
+            });
+        }
+    }
+
+    fn end_proposals(&mut self, network: &Network) -> Option<()> {
+        while self.is_leading() {
+            let (rows, action) = pop_due(&mut self.leader.as_mut()?.proposals, network.now)?;
+            let outcome = if self.can_write() { Proposal::Committed } else { Proposal::Refused };
+            assert!(outcome == Proposal::Refused || self.commit(vec![action], network), "it would be retried for ever");
+            self.leader.as_mut()?.inputs.push_back(Input::ProposalEnded(rows, outcome));
+        }
+        None
+    }
+}

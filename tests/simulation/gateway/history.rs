@@ -1,0 +1,291 @@
+//! A random history: rounds of overlapping operations and faults, each followed by a recovery, and then a Node's loss.
+//!
+//! It keeps to the assumptions of `egress/FENCING.md`. A Node is off while it is deleted or out of service, and a
+//! restore begins while the agents run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_statemachine::command::{Drain, Undrain};
+use holdfast_statemachine::{Action, Key, Row};
+use rand::RngExt;
+
+use crate::api::{IPS, NodeObject};
+use crate::controller::ControllerFault;
+use crate::machine::{NodeFault, Release};
+use crate::world::World;
+
+const ROUNDS: usize = 3;
+/// From the end of all faults until every IP is hosted: a restart lease, the witnesses' grace, and a failover.
+const RECOVERY_MS: u64 = 35_000;
+/// After this long, no lease, vouch or presumption from before a recovery is left.
+const CALM_MS: u64 = 13_000;
+const FOREVER: u64 = 1_000_000;
+
+/// Durations are in milliseconds.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Drain(usize),
+    Pin(u8, usize),
+    Cordon(usize),
+    ReplaceEgress(u8),
+    Upgrade(usize, Release),
+    Controller(ControllerFault, u64),
+    LeaderChange(u64),
+    LeaseChange(u64),
+    Node(usize, NodeFault, u64),
+    Crash(usize, u64),
+    PowerCut(usize, u64),
+    Reboot(usize),
+    DeleteNode(usize),
+    OutOfService(usize),
+}
+
+/// What a round has done so far, and thus which leases may expire.
+#[derive(Default)]
+struct Damage {
+    failed_nodes: BTreeSet<usize>,
+    restarted_nodes: BTreeSet<usize>,
+    has_lost_leader: bool,
+    has_stalled: bool,
+    has_changed_lease: bool,
+}
+
+struct History {
+    world: World,
+    backup: Vec<(Key, Row)>,
+    damage: Damage,
+    oldest_release: Release,
+}
+
+/// Returns the digest of its messages.
+pub fn run_history(seed: u64) -> u64 {
+    let mut history = History::start(seed);
+    for _ in 0..ROUNDS {
+        history.run_round();
+        history.recover();
+    }
+    history.lose_a_host();
+    history.world.network.digest()
+}
+
+impl History {
+    fn start(seed: u64) -> History {
+        let mut world = World::new(seed, [3, 4, 5, 7][(seed % 4) as usize]);
+        let random = &mut world.network.random;
+        // In a large cluster, the Nodes that are neither hosts nor witnesses are idle.
+        world.controller.small_cluster = if random.random() { 0 } else { 64 };
+        let oldest_release = if random.random_ratio(1, 5) { Release::First } else { Release::Second };
+        world.machines[0].release = oldest_release;
+        world.log_event(&(world.controller.small_cluster, oldest_release));
+        world.expect_within(5_000, "the first placements", World::hosts_all_ips);
+        world.run_for(3_000);
+        History { backup: world.controller.back_up(), world, damage: Damage::default(), oldest_release }
+    }
+
+    fn draw(&mut self, below: u64) -> u64 {
+        self.world.network.random.random_range(0..below)
+    }
+
+    fn run_round(&mut self) {
+        self.damage = Damage::default();
+        self.update_healthy_nodes();
+        match self.draw(8) {
+            0 => self.backup = self.world.controller.back_up(),
+            1 | 2 => self.restore(),
+            3 => self.deselect_nodes(),
+            _ => {}
+        }
+        // Each round has its own few kinds of events, so that rare combinations and long runs of one kind both occur.
+        let kinds: Vec<u64> = (0..=self.draw(5)).map(|_| self.draw(22)).collect();
+        for _ in 0..2 + self.draw(8) {
+            let kind = kinds[self.world.network.random.random_range(0..kinds.len())];
+            let event = self.draw_event(kind);
+            self.world.log_event(&event);
+            self.record_damage(event);
+            self.apply_event(event);
+            let pause = if self.draw(2) == 0 { self.draw(300) } else { self.draw(5_000) };
+            self.world.run_for(pause);
+        }
+    }
+
+    fn draw_event(&mut self, kind: u64) -> Event {
+        use NodeFault::{CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused};
+        let random = &mut self.world.network.random;
+        let (node, ip) = (random.random_range(0..self.world.machines.len()), random.random_range(0..IPS));
+        let millis = random.random_range(0..12_000);
+        let fault =
+            [CommitsBlocked, CutFromLeader, CutFromPeers, CutToLeader, CutToPeers, Paused][random.random_range(0..6)];
+        match kind {
+            0 => Event::Drain(node),
+            1 => Event::Pin(ip, node),
+            2 => Event::Cordon(node),
+            3 => Event::ReplaceEgress(ip),
+            4 | 5 => Event::Upgrade(node, if random.random() { self.oldest_release } else { Release::Current }),
+            6 => Event::Controller(ControllerFault::DisksFull, millis * 2),
+            7 => Event::Controller(ControllerFault::ApiDown, millis),
+            8 => Event::Controller(ControllerFault::Stalled, millis),
+            9 => Event::Controller(ControllerFault::Paused, millis),
+            10 => Event::Controller(ControllerFault::NoQuorum, millis),
+            11 => Event::LeaderChange(millis / 8),
+            12 => Event::LeaderChange(millis),
+            13 => Event::LeaseChange(random.random_range(3..=6) * 1_000),
+            14..=16 => Event::Node(node, fault, millis),
+            17 => Event::Crash(node, millis),
+            18 => Event::PowerCut(node, millis),
+            19 => Event::Reboot(node),
+            20 => Event::DeleteNode(node),
+            _ => Event::OutOfService(node),
+        }
+    }
+
+    fn apply_event(&mut self, event: Event) {
+        let world = &mut self.world;
+        let now = world.network.now;
+        match event {
+            Event::Drain(node) => {
+                world.operate(Action::Drain(Drain { node: world.machines[node].name.clone(), force: false }));
+            }
+            Event::Pin(ip, node) => _ = world.pin_ip(ip, node),
+            Event::Cordon(node) => world.api.edit_node(node).is_cordoned ^= true,
+            Event::ReplaceEgress(ip) => {
+                world.api.generations[usize::from(ip)] += 1;
+                world.api.has_changed = true;
+            }
+            Event::Upgrade(node, release) => {
+                world.machines[node].release = release;
+                world.machines[node].terminate_agent(true, &mut world.network);
+            }
+            Event::Controller(fault, millis) => {
+                _ = world.controller.faults.insert(fault, now + Duration::from_millis(millis));
+            }
+            Event::LeaderChange(millis) => {
+                world.controller.depose_leader(now + Duration::from_millis(millis), &mut world.network);
+            }
+            Event::LeaseChange(millis) => {
+                world.controller.options.lease = Duration::from_millis(millis);
+                world.controller.depose_leader(now, &mut world.network);
+            }
+            Event::Node(node, fault, millis) => world.add_fault(node, fault, millis),
+            Event::Crash(node, _) | Event::PowerCut(node, _) if !world.machines[node].has_agent() => {}
+            Event::Crash(node, millis) => {
+                world.add_fault(node, NodeFault::Down, millis);
+                world.machines[node].kill_agent(&mut world.network);
+            }
+            Event::PowerCut(node, millis) => world.cut_power(node, millis),
+            Event::Reboot(node) => world.machines[node].terminate_agent(false, &mut world.network),
+            Event::DeleteNode(node) => {
+                world.cut_power(node, FOREVER);
+                world.api.edit_node(node).is_deleted = true;
+            }
+            Event::OutOfService(node) => {
+                world.cut_power(node, FOREVER);
+                world.api.edit_node(node).is_out_of_service = true;
+            }
+        }
+    }
+
+    fn record_damage(&mut self, event: Event) {
+        let damage = &mut self.damage;
+        match event {
+            Event::Drain(_) | Event::Pin(..) | Event::Cordon(_) | Event::ReplaceEgress(_) => {}
+            Event::Upgrade(node, _) => _ = damage.restarted_nodes.insert(node),
+            Event::Controller(fault, _) => {
+                damage.has_stalled |= fault == ControllerFault::Stalled;
+                damage.has_lost_leader |= fault <= ControllerFault::Paused;
+            }
+            Event::LeaderChange(_) => damage.has_lost_leader = true,
+            Event::LeaseChange(_) => damage.has_changed_lease = true,
+            Event::Node(node, ..)
+            | Event::Crash(node, _)
+            | Event::PowerCut(node, _)
+            | Event::Reboot(node)
+            | Event::DeleteNode(node)
+            | Event::OutOfService(node) => _ = damage.failed_nodes.insert(node),
+        }
+        self.update_healthy_nodes();
+    }
+
+    /// A Node without a fault of its own keeps its lease while it has either the leader or the witnesses.
+    fn update_healthy_nodes(&mut self) {
+        let Damage { failed_nodes, restarted_nodes, has_lost_leader, has_stalled, has_changed_lease } = &self.damage;
+        let has_first_release = self.oldest_release == Release::First;
+        let has_leader = !(*has_lost_leader || (*has_changed_lease && *has_stalled));
+        let has_witnesses =
+            failed_nodes.is_empty() && restarted_nodes.is_empty() && !has_first_release && !has_changed_lease;
+        // A new agent needs the coordinator for its first lease.
+        let may_restart = !(*has_stalled || has_first_release);
+        let is_healthy = |node: &usize| {
+            (has_leader || has_witnesses)
+                && !failed_nodes.contains(node)
+                && !self.world.machines[*node].is_deselected
+                && (may_restart || !restarted_nodes.contains(node))
+        };
+        self.world.checker.healthy = (0..self.world.machines.len()).filter(is_healthy).collect();
+    }
+
+    /// The replicas lose their data, and are restored or reinstalled.
+    fn restore(&mut self) {
+        let (backup, outage, import) =
+            ((self.draw(4) > 0).then(|| self.backup.clone()), self.draw(8_000), self.draw(12_000));
+        self.world.log_event(&(if backup.is_some() { "restore" } else { "reinstall" }, outage, import));
+        // Without witnesses, only the time that a restore takes ends the leases that its ledger lacks.
+        let outage = outage + 7_000;
+        self.record_damage(Event::LeaderChange(outage));
+        self.apply_event(Event::LeaderChange(outage));
+        self.apply_event(Event::Controller(ControllerFault::ImportDelayed, outage + import));
+        let world = &mut self.world;
+        world.controller.restore(backup, &world.network);
+        world.api.has_changed = true;
+        world.run_for(outage + import + 500);
+    }
+
+    /// The `DaemonSet` leaves some Nodes at once, which stay Ready. Two keep their agents.
+    fn deselect_nodes(&mut self) {
+        let (mut left, mut deselected) =
+            (self.world.machines.iter().filter(|it| !it.is_deselected).count(), Vec::new());
+        for node in 0..self.world.machines.len() {
+            if left > 2 && self.draw(3) > 0 && !std::mem::replace(&mut self.world.machines[node].is_deselected, true) {
+                self.record_damage(Event::Upgrade(node, Release::Current));
+                self.world.machines[node].terminate_agent(true, &mut self.world.network);
+                deselected.push(node);
+                left -= 1;
+            }
+        }
+        self.world.log_event(&("deselect", deselected));
+        self.world.run_for(4_500);
+    }
+
+    /// Ends all faults, and undoes what the operator has done to Nodes.
+    fn recover(&mut self) {
+        let world = &mut self.world;
+        world.log_event(&"recovery");
+        // Only an agent that has not rebooted or run 0.1.0 can tell a restored leader that its witnesses have left.
+        // Otherwise the status asks for their labels.
+        let has_forgotten =
+            |node: usize| world.machines[node].is_deselected || self.damage.failed_nodes.contains(&node);
+        let needs_labels = self.oldest_release == Release::First || (0..world.machines.len()).all(has_forgotten);
+        world.controller.faults.clear();
+        for node in 0..world.machines.len() {
+            world.machines[node].faults.clear();
+            let is_no_witness = needs_labels && world.machines[node].is_deselected;
+            let object = world.api.edit_node(node);
+            *object =
+                NodeObject { uid: object.uid + u32::from(object.is_deleted), is_no_witness, ..NodeObject::default() };
+            world.operate(Action::Undrain(Undrain { node: world.machines[node].name.clone() }));
+        }
+        world.expect_within(RECOVERY_MS, "every IP is hosted", World::hosts_all_ips);
+        world.run_for(CALM_MS);
+        world.expect_within(RECOVERY_MS - CALM_MS, "every IP is still hosted", World::hosts_all_ips);
+    }
+
+    fn lose_a_host(&mut self) {
+        let host = self.world.find_host(0).expect("the cluster has recovered");
+        self.damage = Damage::default();
+        self.record_damage(Event::PowerCut(host, FOREVER));
+        self.world.log_event(&("loss", host));
+        self.world.cut_power(host, FOREVER);
+        let lease = u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
+        self.world.expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
+    }
+}

@@ -1,0 +1,222 @@
+//! A Node with its agent.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1;
+use holdfast_egress::Hello;
+use holdfast_egress::engine::StreamOutput;
+use holdfast_node::GatewayOptions;
+use holdfast_node::simulated::{Boot, Effect, Process, Stimulus};
+use holdfast_statemachine::Name;
+use holdfast_statemachine::attachment::PutAgent;
+use rand::RngExt;
+
+use crate::network::{Network, Request, pop_due};
+
+pub const RESTART_LEASE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeFault {
+    /// No agent is started.
+    Down,
+    Paused,
+    /// Another program holds the nftables commit mutex.
+    CommitsBlocked,
+    CutToLeader,
+    CutFromLeader,
+    CutToPeers,
+    CutFromPeers,
+}
+
+/// An older agent is this build's engine, with only the fields that its release knew.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Release {
+    First,
+    Second,
+    #[default]
+    Current,
+}
+
+#[derive(Default)]
+pub struct Machine {
+    number: usize,
+    pub name: Name,
+    pub boot: Boot,
+    boots: u32,
+    process: Option<(Process, Release)>,
+    /// The release of the next agent.
+    pub release: Release,
+    /// Whether the `DaemonSet` no longer selects this Node.
+    pub is_deselected: bool,
+    /// Set after SIGTERM: whether the agent's Pod is being deleted. If not, the Node reboots.
+    is_pod_deleted: Option<bool>,
+    pub faults: BTreeMap<NodeFault, Instant>,
+    /// Falsifies its heartbeats.
+    pub tamper: Option<fn(&mut v1::NodeReport)>,
+    pub inbox: Vec<v1::PeerMessage>,
+    stream: Option<u64>,
+    next_connect: Option<Instant>,
+    next_probe: Option<Instant>,
+}
+
+impl Machine {
+    pub fn new(number: usize) -> Machine {
+        Machine { number, name: format!("n{number}").into(), ..Machine::default() }
+    }
+
+    pub fn has_fault(&self, fault: NodeFault) -> bool {
+        self.faults.contains_key(&fault)
+    }
+
+    pub fn has_agent(&self) -> bool {
+        self.process.is_some()
+    }
+
+    pub fn is_pod_running(&self) -> bool {
+        self.is_pod_deleted != Some(true)
+    }
+
+    /// The egress IPs that its kernel lets out.
+    pub fn passing_ips(&self) -> Vec<IpAddr> {
+        self.boot.kernel.lease_left().map(|_| self.boot.kernel.carried_ips()).unwrap_or_default()
+    }
+
+    pub fn kill_agent(&mut self, network: &mut Network) {
+        self.open_streams(network).into_iter().for_each(|id| network.send_request(id, Request::Close));
+        (self.process, self.stream) = (None, None);
+        self.faults.entry(NodeFault::Down).or_insert_with(|| network.draw_time(300));
+    }
+
+    /// Its streams fall silent, and are not closed.
+    pub fn cut_power(&mut self, network: &mut Network) {
+        network.streams.values_mut().filter(|it| it.machine == self.number).for_each(|it| it.is_open_at_agent = false);
+        (self.boot, self.boots) = (Boot::default(), self.boots + 1);
+        self.boot.kernel.set_time(network.now);
+        self.kill_agent(network);
+    }
+
+    pub fn terminate_agent(&mut self, is_pod_deleted: bool, network: &mut Network) {
+        if self.is_pod_deleted.is_none() && !self.has_fault(NodeFault::Paused) {
+            self.is_pod_deleted = Some(is_pod_deleted);
+            self.stimulate(Stimulus::Terminate, network);
+        }
+    }
+
+    /// Ends faults, starts the agent, and fires its timers. `term` is that of a leader that accepts streams.
+    pub fn advance_time(&mut self, term: Option<u64>, network: &mut Network) {
+        let now = network.now;
+        self.boot.kernel.set_time(now);
+        self.faults.retain(|_, until| now < *until);
+        if !self.has_agent() && !self.is_deselected && !self.has_fault(NodeFault::Down) {
+            self.start_agent(network);
+        }
+        let Some((process, _)) = self.process.as_ref().filter(|_| !self.has_fault(NodeFault::Paused)) else { return };
+        if process.is_timer_due(now) {
+            self.stimulate(Stimulus::Timer, network);
+        }
+        if Some(now) >= self.next_probe {
+            self.next_probe = Some(now + Duration::from_secs(1));
+            self.stimulate(Stimulus::Probe, network);
+        }
+        if let Some(term) = term.filter(|_| self.has_agent() && Some(now) >= self.next_connect) {
+            self.connect(term, network);
+        }
+    }
+
+    fn start_agent(&mut self, network: &mut Network) {
+        let asks_witnesses = self.release != Release::First;
+        if !asks_witnesses {
+            self.boot.witnesses = std::sync::Arc::default();
+        }
+        let options = GatewayOptions { asks_witnesses, restart_lease: RESTART_LEASE, ..GatewayOptions::default() };
+        let process = Process::start(&self.name, options, &self.boot, network.random.random(), network.now);
+        (self.process, self.is_pod_deleted) = (Some((process.expect("the model does not fail"), self.release)), None);
+        self.inbox.clear();
+    }
+
+    fn connect(&mut self, term: u64, network: &mut Network) {
+        let is_open =
+            network.streams.values().any(|it| (it.machine, it.term) == (self.number, term) && it.is_open_at_agent);
+        if !is_open && !self.has_fault(NodeFault::CutToLeader) && !self.has_fault(NodeFault::CutFromLeader) {
+            let agent =
+                PutAgent { node: self.name.clone(), machine: self.name.clone(), boot: self.boots.to_string().into() };
+            network.open_stream(
+                self.number,
+                term,
+                Hello { agent, pod_uid: Some(self.name.to_string()), node_uid: None, is_fresh: true },
+            );
+        }
+    }
+
+    fn open_streams(&self, network: &Network) -> Vec<u64> {
+        let open = network.streams.iter().filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
+        open.map(|(id, _)| *id).collect()
+    }
+
+    /// Handles one thing that has arrived. Returns `None` if there is nothing.
+    pub fn handle_next(&mut self, network: &mut Network) -> Option<()> {
+        let (process, _) = self.process.as_ref().filter(|_| !self.has_fault(NodeFault::Paused))?;
+        let stimulus = if process.has_transaction() && !self.has_fault(NodeFault::CommitsBlocked) {
+            Stimulus::Commit
+        } else if let Some(message) = self.inbox.pop() {
+            Stimulus::Peer(message)
+        } else {
+            self.receive_response(network)?
+        };
+        self.stimulate(stimulus, network);
+        Some(())
+    }
+
+    fn receive_response(&mut self, network: &mut Network) -> Option<Stimulus> {
+        while !self.has_fault(NodeFault::CutFromLeader) {
+            let mut own = network.streams.iter_mut().filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
+            match own.find_map(|(id, it)| Some((*id, pop_due(&mut it.responses, network.now)?)))? {
+                (id, StreamOutput::Welcome(welcome)) => {
+                    self.stream.replace(id).into_iter().for_each(|it| network.send_request(it, Request::Close));
+                    return Some(Stimulus::Welcome(welcome));
+                }
+                (_, StreamOutput::Order(order)) => return Some(Stimulus::Order(order)),
+                (id, end @ (StreamOutput::Refuse(_) | StreamOutput::Close)) => {
+                    let pause = if matches!(end, StreamOutput::Close) { 100 } else { 1_000 };
+                    self.next_connect = Some(network.now + Duration::from_millis(pause));
+                    network.send_request(id, Request::Close);
+                    if self.stream.take_if(|it| *it == id).is_some() {
+                        return Some(Stimulus::StreamEnded);
+                    }
+                }
+                (_, StreamOutput::Delegate { .. } | StreamOutput::RevokeDelegation) => {}
+            }
+        }
+        None
+    }
+
+    fn stimulate(&mut self, stimulus: Stimulus, network: &mut Network) {
+        let Some(&mut (ref mut process, release)) = self.process.as_mut() else { return };
+        for effect in process.handle_stimulus(stimulus, &mut self.boot, network.now) {
+            match effect {
+                Effect::Heartbeat(mut report) => {
+                    remove_newer_fields(&mut report, release);
+                    self.tamper.iter().for_each(|tamper| tamper(&mut report));
+                    network.send_request(self.stream.expect("the engine has a stream"), Request::Heartbeat(report));
+                }
+                Effect::CloseStream => network.send_request(self.stream.take().expect("it has one"), Request::Close),
+                Effect::Peer(..) if release == Release::First || self.has_fault(NodeFault::CutToPeers) => {}
+                Effect::Peer(node, message) => network.datagrams.push((node, message)),
+                Effect::Exit if self.is_pod_running() => return self.cut_power(network),
+                Effect::Exit => return self.kill_agent(network),
+            }
+        }
+    }
+}
+
+fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
+    if release <= Release::Second {
+        report.route_digests = None;
+        report.carried.iter_mut().for_each(|it| it.is_leased = false);
+    }
+    if release == Release::First {
+        (report.witness, report.health, report.applied, report.routes, report.topology_digests) = Default::default();
+    }
+}

@@ -1,0 +1,49 @@
+//! The Egress gateway in virtual time: the real engines of the leader and of the agents, the real ledger, and a model
+//! of the kernel's fence. Raft, the network, the data plane and the Kubernetes bridge are models.
+//!
+//! | file | has |
+//! |---|---|
+//! | `network` | the streams between agents and leaders |
+//! | `machine` | a Node, its agent and its faults |
+//! | `api` | the Kubernetes objects |
+//! | `controller` | the ledger, its leader and their faults |
+//! | `checker` | what must hold at every step |
+//! | `world` | runs them together |
+//! | `history` | a random history of operations and faults |
+//! | `scenarios` | scripted cases: timing, remedies, and agents that lie |
+//!
+//! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1` prints every message.
+
+mod api;
+mod checker;
+mod controller;
+mod history;
+mod machine;
+mod network;
+mod scenarios;
+mod world;
+
+use std::panic::catch_unwind;
+
+use history::run_history;
+
+/// The simulation tier runs more than the first one.
+const HISTORIES: u64 = if cfg!(feature = "scenarios") { 400 } else { 100 };
+
+fn read_variable(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+#[test]
+fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
+    let (first, count) = (read_variable("HOLDFAST_SEED", 1), read_variable("HOLDFAST_HISTORIES", HISTORIES));
+    let failed: Vec<u64> = (first..first + count).filter(|seed| catch_unwind(|| run_history(*seed)).is_err()).collect();
+    assert!(failed.is_empty(), "repeat each of {failed:?} with HOLDFAST_HISTORIES=1 HOLDFAST_SEED=SEED");
+}
+
+#[test]
+fn a_seed_repeats_every_message() {
+    let digests = [1, 2, 3].map(run_history);
+    assert_eq!([1, 2, 3].map(run_history), digests);
+    assert_ne!(digests[0], digests[1]);
+}

@@ -1,0 +1,124 @@
+//! A cluster, and the loop that advances it.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use holdfast_statemachine::Action;
+use holdfast_statemachine::command::Pin;
+
+use crate::api::{Api, IPS, egress_ip};
+use crate::checker::Checker;
+use crate::controller::Controller;
+use crate::machine::{Machine, NodeFault};
+use crate::network::Network;
+
+pub struct World {
+    pub network: Network,
+    pub api: Api,
+    pub controller: Controller,
+    pub machines: Vec<Machine>,
+    pub checker: Checker,
+    /// What was done to the cluster, for the message of a failure.
+    log: Vec<String>,
+}
+
+impl World {
+    pub fn new(seed: u64, nodes: usize) -> World {
+        let network = Network::new(seed);
+        World {
+            controller: Controller::new(&network),
+            network,
+            api: Api::new(nodes),
+            machines: (0..nodes).map(Machine::new).collect(),
+            checker: Checker::default(),
+            log: vec![format!("seed {seed}, {nodes} Nodes")],
+        }
+    }
+
+    pub fn log_event(&mut self, what: &dyn Debug) {
+        self.network.trace(what);
+        self.log.push(format!("{:.1?} {what:?}", self.network.now - self.network.start));
+    }
+
+    #[track_caller]
+    pub fn fail(&self, why: &str) -> ! {
+        panic!("at {:.3?}, {why}: {}", self.network.now - self.network.start, self.log.join("; "))
+    }
+
+    pub fn run_for(&mut self, millis: u64) {
+        let end = self.network.now + Duration::from_millis(millis);
+        while self.network.now < end {
+            self.step();
+        }
+    }
+
+    #[track_caller]
+    pub fn expect_within(&mut self, millis: u64, what: &str, is_met: impl Fn(&World) -> bool) {
+        let end = self.network.now + Duration::from_millis(millis);
+        while !is_met(self) {
+            if self.network.now > end {
+                let states: Vec<_> = self.api.status.values().map(|it| &it.state).collect();
+                self.fail(&format!("not within {millis} ms: {what}: {states:?}"));
+            }
+            self.step();
+        }
+    }
+
+    /// Advances the time by up to 120 ms, and delivers all that has arrived by then.
+    fn step(&mut self) {
+        self.network.now = self.network.draw_time(100) + Duration::from_millis(20);
+        self.controller.advance_time(&mut self.api, &mut self.network);
+        let term = self.controller.serving_term();
+        self.machines.iter_mut().for_each(|it| it.advance_time(term, &mut self.network));
+        for round in 0..1_000 {
+            if let Some(violation) = self.checker.find_violation(&self.machines) {
+                self.fail(&violation);
+            }
+            self.controller.run_leader(round == 0, &mut self.api, &self.machines, &mut self.network);
+            for (node, message) in std::mem::take(&mut self.network.datagrams) {
+                let machine = self.machines.iter_mut().find(|it| *it.name == node).expect("it is a Node");
+                machine.inbox.extend((!machine.has_fault(NodeFault::CutFromPeers)).then_some(message));
+            }
+            if self.machines.iter_mut().filter_map(|it| it.handle_next(&mut self.network)).count() == 0 {
+                return;
+            }
+        }
+        self.fail("messages cause each other without end");
+    }
+
+    /// The Node whose kernel passes an IP, if the status shows it, and all Nodes with agents route by it.
+    pub fn find_host(&self, ip: u8) -> Option<usize> {
+        let host = self.machines.iter().position(|it| it.passing_ips().contains(&egress_ip(ip)))?;
+        let (name, egress, source) = (&self.machines[host].name, self.api.egress_name(ip), egress_ip(ip).to_string());
+        let has_route = |at: &Machine, pods_node: &str| {
+            let mut routes = at.boot.routes.iter().filter(|it| it.node == pods_node && *it.egress == *egress);
+            routes.any(|it| it.source == source && *it.egress_node == **name)
+        };
+        let mut running = self.machines.iter().filter(|it| it.has_agent() && it.faults.is_empty());
+        let is_routed = running.all(|it| has_route(it, &it.name) && has_route(&self.machines[host], &it.name));
+        (is_routed && self.machines[host].has_agent() && self.api.shown_host(ip) == Some(name)).then_some(host)
+    }
+
+    pub fn hosts_all_ips(&self) -> bool {
+        (0..IPS).all(|ip| self.find_host(ip).is_some())
+    }
+
+    pub fn add_fault(&mut self, node: usize, fault: NodeFault, millis: u64) {
+        self.machines[node].faults.insert(fault, self.network.now + Duration::from_millis(millis));
+    }
+
+    pub fn cut_power(&mut self, node: usize, millis: u64) {
+        self.add_fault(node, NodeFault::Down, millis);
+        self.machines[node].cut_power(&mut self.network);
+    }
+
+    /// Runs an operator's command. Returns whether it was accepted.
+    pub fn operate(&mut self, action: Action) -> bool {
+        self.controller.can_write() && self.controller.commit(vec![action], &self.network)
+    }
+
+    pub fn pin_ip(&mut self, ip: u8, node: usize) -> bool {
+        let (egress, node) = (self.api.egress_name(ip), self.machines[node].name.clone());
+        self.operate(Action::Pin(Pin { egress, address: None, node }))
+    }
+}
