@@ -1,50 +1,57 @@
 //! Runs the lints and every tier.
 //!
-//! System tiers run one at a time, because on two cores they would starve each other. Within a tier, tests run in
-//! parallel. The simulation has its own clock, so it runs at idle priority while the first tiers wait for events.
+//! The system tiers mostly wait for events. The lints and the simulation have no deadlines, so they run at idle
+//! priority meanwhile. The Egress tier measures gaps in traffic, and has the machine to itself.
 
 use std::fs::File;
-use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::panic::resume_unwind;
+use std::process::Command;
+use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
 use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, SIMULATION, Tier, UPGRADE_TO_NEXT};
-use crate::{bench, lint};
+use crate::{bench, build};
 
-/// Two tests or suites at a time keep two cores busy, and leave them enough time for leases and election timeouts.
+/// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
 const THREADS: &str = "2";
-const BESIDE_SIMULATION: [Tier; 3] = [APISERVER, UPGRADE_TO_NEXT, FAULTS];
-/// These measure gaps in traffic, or have cgroups of their own, against which a process's priority does not count.
-const ALONE: [Tier; 2] = [EGRESS, KUBELET];
 
 struct Outcome {
-    tier: &'static str,
+    job: &'static str,
     is_ok: bool,
     passed: usize,
     took: Duration,
 }
 
 pub fn run(sh: &Shell) -> Result<()> {
-    lint::run(sh)?;
-    BESIDE_SIMULATION.iter().chain(&ALONE).chain([&SIMULATION]).try_for_each(|tier| tier.prepare(sh))?;
-    let simulation = Running::start(sh, &SIMULATION, Priority::Idle)?;
-    let run_tier = |tier: &Tier| Running::start(sh, tier, Priority::Normal)?.finish();
-    let mut outcomes = BESIDE_SIMULATION.iter().map(run_tier).collect::<Result<Vec<Outcome>>>()?;
-    outcomes.push(simulation.finish()?);
-    for tier in &ALONE {
-        outcomes.push(run_tier(tier)?);
+    [APISERVER, UPGRADE_TO_NEXT, FAULTS, EGRESS, KUBELET, SIMULATION].iter().try_for_each(|tier| tier.prepare(sh))?;
+    let outcomes = thread::scope(|scope| {
+        let start = |job: fn(&Shell) -> Result<Outcome>| {
+            let sh = sh.clone();
+            scope.spawn(move || job(&sh))
+        };
+        let finish = |job: ScopedJoinHandle<'_, _>| job.join().unwrap_or_else(|panic| resume_unwind(panic));
+        let (lint, simulation) = (start(run_lints), start(|sh| run_tier(sh, &SIMULATION, Priority::Idle)));
+        let faults = start(|sh| run_tier(sh, &FAULTS, Priority::Normal));
+        let run = |tier: &Tier| run_tier(sh, tier, Priority::Normal);
+        [
+            run(&APISERVER),
+            run(&UPGRADE_TO_NEXT),
+            finish(faults),
+            run(&KUBELET),
+            finish(lint),
+            finish(simulation),
+            run(&EGRESS),
+        ]
+    });
+    let outcomes = outcomes.into_iter().collect::<Result<Vec<Outcome>>>()?;
+    for Outcome { job, is_ok, passed, took } in &outcomes {
+        let verdict = if *is_ok { "ok" } else { "FAILED" };
+        println!("{job:<10} {verdict:<6} {passed:>4} tests passed in {:>4} s", took.as_secs());
     }
-    for Outcome { tier, is_ok, passed, took } in &outcomes {
-        println!(
-            "{tier:<10} {:<6} {passed:>4} tests passed in {:>4} s",
-            if *is_ok { "ok" } else { "FAILED" },
-            took.as_secs()
-        );
-    }
-    ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier has failed");
+    ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier or a lint has failed");
     bench::try_fleet(sh)
 }
 
@@ -54,36 +61,32 @@ enum Priority {
     Idle,
 }
 
-/// The tests of a prepared tier.
-struct Running {
-    tier: &'static str,
-    log: PathBuf,
-    process: Child,
-    began: Instant,
+/// They have a target directory of their own, because cargo locks it while it compiles.
+fn run_lints(sh: &Shell) -> Result<Outcome> {
+    let lint = sh.cmd(std::env::current_exe()?).arg("lint").env("CARGO_TARGET_DIR", build::target().join("lint"));
+    run_job(sh, "lint", lint.into(), Priority::Idle)
 }
 
-impl Running {
-    fn start(sh: &Shell, tier: &Tier, priority: Priority) -> Result<Running> {
-        let log = sh.create_dir("target/e2e")?.join(format!("{}.log", tier.name));
-        println!("running the {} tier; its output goes to {}", tier.name, log.display());
-        let file = File::create(&log)?;
-        let mut test =
-            Command::from(tier.cargo_test(sh).args(["--", "--test-threads", THREADS, "--skip", "released::"]));
-        let process = test.stdout(file.try_clone()?).stderr(file).spawn()?;
-        if let Priority::Idle = priority {
-            // The test binaries inherit this from cargo.
-            cmd!(sh, "chrt --all-tasks --idle --pid 0").arg(process.id().to_string()).run()?;
-        }
-        Ok(Running { tier: tier.name, log, process, began: Instant::now() })
-    }
+/// Runs a prepared tier.
+fn run_tier(sh: &Shell, tier: &Tier, priority: Priority) -> Result<Outcome> {
+    let test = tier.cargo_test(sh).args(["--", "--test-threads", THREADS, "--skip", "released::"]);
+    let outcome = run_job(sh, tier.name, test.into(), priority)?;
+    Ok(Outcome { is_ok: outcome.is_ok && outcome.passed > 0, ..outcome })
+}
 
-    /// Waits for the tests, and counts them.
-    fn finish(mut self) -> Result<Outcome> {
-        let is_ok = self.process.wait()?.success();
-        let output = String::from_utf8_lossy(&std::fs::read(self.log)?).into_owned();
-        println!("\n== {}\n{output}", self.tier);
-        let count = |line: &str| line.strip_prefix("test result: ")?.split(' ').nth(1)?.parse::<usize>().ok();
-        let passed = output.lines().filter_map(count).sum();
-        Ok(Outcome { tier: self.tier, is_ok: is_ok && passed > 0, passed, took: self.began.elapsed() })
+/// Prints the output in one piece, and counts the tests in it.
+fn run_job(sh: &Shell, job: &'static str, mut command: Command, priority: Priority) -> Result<Outcome> {
+    let log = sh.create_dir("target/e2e")?.join(format!("{job}.log"));
+    println!("running {job}; its output goes to {}", log.display());
+    let (file, began) = (File::create(&log)?, Instant::now());
+    let mut process = command.stdout(file.try_clone()?).stderr(file).spawn()?;
+    if let Priority::Idle = priority {
+        // Its children inherit this.
+        cmd!(sh, "chrt --all-tasks --idle --pid 0").arg(process.id().to_string()).run()?;
     }
+    let is_ok = process.wait()?.success();
+    let output = String::from_utf8_lossy(&std::fs::read(log)?).into_owned();
+    println!("\n== {job}\n{output}");
+    let count = |line: &str| line.strip_prefix("test result: ")?.split(' ').nth(1)?.parse::<usize>().ok();
+    Ok(Outcome { job, is_ok, passed: output.lines().filter_map(count).sum(), took: began.elapsed() })
 }

@@ -134,6 +134,7 @@ fn run() -> Result<()> {
         sh.set_var("HOLDFAST_FAKETIME", library);
     }
     sh.set_var("HOLDFAST_SCHEDULES", SEEDS.to_string());
+    sh.set_var("HOLDFAST_HISTORIES", "10000");
     sh.set_var("PROPTEST_CASES", sh.var_os("PROPTEST_CASES").unwrap_or_else(|| CASES.to_string().into()));
     match task {
         Task::Faults(it) => tiers::FAULTS.run(sh, &it.args),

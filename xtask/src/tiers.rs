@@ -76,7 +76,7 @@ pub const UPGRADE_TO_NEXT: Tier =
 
 pub const SIMULATION: Tier = Tier {
     name: "simulation",
-    selection: "--test simulation --test ledger --features scenarios",
+    selection: "--test simulation --test gateway --test ledger --features scenarios",
     prerequisites: &[],
     tools: &[],
     build: |_| Ok(()),

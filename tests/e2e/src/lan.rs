@@ -4,6 +4,7 @@
 //! selected case, the test program runs itself again in new network, PID and mount namespaces (`cluster/namespaces`).
 //! Suites run in parallel. Everything on a LAN ends with the test program, however that ends.
 
+use std::collections::VecDeque;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -102,16 +103,14 @@ fn run_suites(mut suites: Vec<Suite>, mut arguments: Arguments) -> ExitCode {
         return libtest_mimic::run(&arguments, suite.trials).exit_code();
     }
     suites.retain(|suite| suite.trials.iter().any(|trial| !arguments.is_filtered_out(trial)));
-    let names: Vec<&str> = suites.iter().map(|suite| suite.name).collect();
-    let mut passed = true;
-    for together in names.chunks(arguments.test_threads.unwrap_or(usize::MAX).max(1)) {
-        std::thread::scope(|scope| {
-            let running: Vec<_> = together.iter().map(|name| scope.spawn(|| run_again(name))).collect();
-            for suite in running {
-                passed &= suite.join().unwrap_or(false);
-            }
-        });
-    }
+    let queue = Mutex::new(suites.iter().map(|suite| suite.name).collect::<VecDeque<_>>());
+    let take_next = || queue.lock().expect("nobody panics with it").pop_front();
+    let count_failures = || std::iter::from_fn(take_next).filter(|name| !run_again(name)).count();
+    let passed = std::thread::scope(|scope| {
+        let count = arguments.test_threads.unwrap_or(suites.len()).max(1);
+        let workers: Vec<_> = (0..count).map(|_| scope.spawn(count_failures)).collect();
+        workers.into_iter().all(|worker| matches!(worker.join(), Ok(0)))
+    });
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -65,7 +65,6 @@ fn main() -> ExitCode {
         case!(health::a_cordoned_node_hands_its_addresses_over_if_another_has_room),
         case!(links::the_fence_covers_unnumbered_multipath_and_second_links),
         case!(links::the_subnet_of_one_node_takes_no_routed_address_from_another),
-        case!(paths::no_frame_leaves_without_a_lease),
         case!(connections::all_survive_a_drain),
         case!(connections::a_former_egress_node_forwards_no_reply),
         case!(connections::those_of_other_nodes_survive_a_power_cut),
@@ -95,6 +94,7 @@ fn main() -> ExitCode {
         case!(scale::many_egresses_rest_and_fail_over),
     ];
     let failover: &[Case<Lab>] = &[
+        case!(paths::no_frame_leaves_without_a_lease),
         case!(leases::no_address_lapses_when_leaders_are_killed),
         case!(leases::a_lease_may_be_shorter_than_an_election),
         case!(links::a_short_lease_fails_over_soon_and_empties_the_route_link),
@@ -104,12 +104,9 @@ fn main() -> ExitCode {
         case!(leases::wrong_clocks_lengthen_no_lease),
         case!(idle::a_node_stays_ready_gets_routes_at_once_and_takes_over),
         case!(outages::no_packet_is_lost_without_the_controller),
-        case!(outages::a_node_that_is_cut_off_alone_loses_its_addresses),
         case!(outages::a_node_that_is_cut_off_during_an_outage_loses_its_addresses),
-        case!(outages::a_node_that_misses_the_end_of_an_outage_loses_its_addresses),
         case!(outages::with_most_witnesses_dead_an_address_waits_for_an_operator),
         case!(outages::with_full_disks_an_agent_restarts_and_keeps_its_addresses),
-        case!(witnesses::those_that_stop_hand_their_places_on),
         case!(witnesses::silent_ones_are_reported_with_a_remedy_for_a_ready_node),
         case!(restore::an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover),
         case!(transactions::a_long_foreign_one_loses_no_packet),

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime};
 
-use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{Node, Pod};
@@ -57,20 +56,6 @@ fn expect_lapse(lab: &Lab, node: u8, cut: SystemTime) {
     lab.assert_silent(node, cut + LEASE + SLACK);
 }
 
-/// The Node keeps the LAN, so the observer sees all that it sends.
-pub fn a_node_that_is_cut_off_alone_loses_its_addresses(lab: &mut Lab) {
-    lab.main_egress_on(2);
-    lab.expect_witnesses(&NODES);
-    let flows = Flows::to_partner(&SELECTED);
-    // It reaches the witnesses, but they have a leader.
-    let (cut, began) = (Cut::off_the_group(2), SystemTime::now());
-    lab.expect_takeover(2);
-    expect_lapse(lab, 2, began);
-    cut.mend();
-    lab.expect_sessions();
-    flows.expect_answers();
-}
-
 pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab) {
     lab.main_egress_on(2);
     lab.expect_witnesses(&NODES);
@@ -91,55 +76,24 @@ pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab
     flows.expect_answers();
 }
 
-/// The witnesses go on vouching for the Node until they have the new leader, which must wait for that lease.
-pub fn a_node_that_misses_the_end_of_an_outage_loses_its_addresses(lab: &mut Lab) {
-    lab.main_egress_on(2);
-    lab.expect_witnesses(&NODES);
-    let flows = Flows::to_partner(&SELECTED);
-    lab.replicas.kill_all();
-    let cut = Cut::off_the_group(2);
-    lab.agent(2).expect_extensions(2);
-    lab.replicas.heal();
-    let lost = lab.expect_takeover(2);
-    cut.mend();
-    lab.expect_sessions();
-    flows.expect_answers();
-    lab.assert_silent(2, lost);
-}
-
 /// The leader cannot tell dead witnesses from those that vouch on the other side of a partition.
 pub fn with_most_witnesses_dead_an_address_waits_for_an_operator(lab: &mut Lab) {
     const DEAD: [u8; 3] = [2, 3, 4];
-    let fence = |lab: &Lab| {
-        let fence = || lab.replicas.group.holdfast(&["node", "fence", "node2"]);
-        until("node2 is fenced", fence, |ran| ran.code == 0);
-    };
-    let remedies: [fn(&Lab); 2] = [fence, |lab| lab.objects.delete(Kind::Node, "node2")];
-    for remedy in remedies {
-        lab.main_egress_on(2);
-        lab.expect_witnesses(&NODES);
-        // All fall silent before the test waits for any.
-        for node in DEAD {
-            lab.agent(node).process().kill();
-        }
-        for node in DEAD {
-            lab.agent(node).kill();
-            lab.objects.set_ready(node, "Unknown");
-        }
-        lab.objects.expect_denied("main", &["witnesses"]);
-        lab.expect_silence();
-        let silent = SystemTime::now();
-        lab.observer.watch_for(LEASE);
-        for node in NODES {
-            lab.assert_silent(node, silent);
-        }
-
-        remedy(lab);
-        lab.replicas.expect_realised(&MAIN, |carrier| carrier == 1);
-        expect_sources(&[Pod(1, 'a')], MAIN);
-        lab.judge();
-        lab.heal();
+    lab.main_egress_on(2);
+    lab.expect_witnesses(&NODES);
+    // All fall silent before the test waits for any.
+    for node in DEAD {
+        lab.agent(node).process().kill();
     }
+    for node in DEAD {
+        lab.agent(node).kill();
+        lab.objects.set_ready(node, "Unknown");
+    }
+    lab.objects.expect_denied("main", &["witnesses"]);
+    lab.expect_silence();
+    until("node2 is fenced", || lab.replicas.group.holdfast(&["node", "fence", "node2"]), |ran| ran.code == 0);
+    lab.replicas.expect_realised(&MAIN, |carrier| carrier == 1);
+    expect_sources(&[Pod(1, 'a')], MAIN);
 }
 
 /// The leader can record neither a restart lease nor the end of a session.

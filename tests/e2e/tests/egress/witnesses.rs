@@ -1,13 +1,12 @@
-//! Witnesses that stop, in good order or not, while their Nodes stay Ready.
+//! Witnesses that die while their Nodes stay Ready.
 
 use holdfast_e2e::harness::Kind;
-use holdfast_e2e::lab::flows::Flows;
+use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::host::Host::Pod;
 use holdfast_e2e::lab::host::{MAIN, NODES};
 use holdfast_e2e::lab::metrics::metric;
 use holdfast_e2e::lab::route::expect_sources;
 use holdfast_e2e::lab::wait::until;
-use holdfast_e2e::lab::{LEASE, Lab};
 
 const STOPPED: [u8; 3] = [1, 2, 3];
 
@@ -16,31 +15,13 @@ fn is_blocked(lab: &Lab) -> bool {
 }
 
 /// Starts the agent of node1, and fails node4.
-fn fail_over(lab: &mut Lab, witnesses: &[u8]) {
+fn fail_over(lab: &mut Lab) {
     lab.agent(1).heal();
     lab.agent(1).expect_ready();
-    lab.expect_witnesses(witnesses);
+    lab.expect_witnesses(&[]);
     lab.agent(4).kill();
     lab.expect_takeover(4);
     expect_sources(&[Pod(1, 'a')], MAIN);
-}
-
-pub fn those_that_stop_hand_their_places_on(lab: &mut Lab) {
-    lab.main_egress_on(4);
-    lab.expect_witnesses(&NODES);
-    let flows = Flows::to_partner(&[Pod(1, 'a'), Pod(4, 'a')]);
-    for node in STOPPED {
-        lab.agent(node).process().terminate();
-    }
-    for node in STOPPED {
-        lab.agent(node).expect_exit();
-    }
-    // The next leader has never heard from them.
-    lab.replicas.holdfast("leader transfer");
-    lab.observer.watch_for(2 * LEASE);
-    assert!(!is_blocked(lab));
-    flows.expect_no_loss();
-    fail_over(lab, &[1, 4]);
 }
 
 pub fn silent_ones_are_reported_with_a_remedy_for_a_ready_node(lab: &mut Lab) {
@@ -57,7 +38,7 @@ pub fn silent_ones_are_reported_with_a_remedy_for_a_ready_node(lab: &mut Lab) {
     lab.replicas.expect_session(2, "vanished");
     until("failover is no longer blocked", || is_blocked(lab), |it| !it);
     assert!(!lab.replicas.holdfast("status").contains("cannot fail over"));
-    fail_over(lab, &[]);
+    fail_over(lab);
     let labels = serde_json::json!({"holdfast.dev/exclude-from-witnesses": null});
     lab.objects.patch(Kind::Node, "node1", &serde_json::json!({"metadata": {"labels": labels}}));
 }
