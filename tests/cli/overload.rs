@@ -53,3 +53,17 @@ async fn heartbeats_back_off_but_a_starting_pod_does_not() {
     client.attach(v1::AttachRequest::default()).await.expect_err("nothing listens");
     assert!(attempts.load(Ordering::Relaxed) > 7, "{attempts:?} attempts");
 }
+
+#[tokio::test]
+async fn a_borrowed_connection_outlasts_a_new_token_and_ends_with_its_loan() {
+    let [own, lender] = ["by its own", "by the lender"].map(|name| {
+        let connect = Connect::new(move |_| Box::pin(async move { Err(io::Error::other(name)) }));
+        client(&Access { connect, ..Access::default() })
+    });
+    let loan = own.borrow_connection(&lender);
+    let own = own.with_token(None).expect("it needs no TLS");
+    let call = async || own.status(v1::StatusRequest::default()).await.expect_err("nothing listens").to_string();
+    assert!(call().await.contains("by the lender"));
+    drop(loan);
+    assert!(call().await.contains("by its own"));
+}
