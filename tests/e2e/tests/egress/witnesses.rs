@@ -35,7 +35,9 @@ pub fn silent_ones_are_reported_with_a_remedy_for_a_ready_node(lab: &mut Lab) {
         until("status names all three", || lab.replicas.holdfast("status"), |it| it.contains("node1, node2, node3"));
     let remedy = status.split('`').find_map(|it| it.strip_prefix("kubectl ")).expect("it names a command");
     lab.control_plane.kubectl(&remedy.replace("NODE", "node1").split(' ').collect::<Vec<_>>()).expect(0);
-    lab.replicas.expect_session(2, "vanished");
+    // Their sessions vanish or end, depending on how soon the label came.
+    let count_active = || lab.replicas.describe().sessions.iter().filter(|it| it.state == "active").count();
+    until("only node4 has a lease", count_active, |count| *count == 1);
     until("failover is no longer blocked", || is_blocked(lab), |it| !it);
     assert!(!lab.replicas.holdfast("status").contains("cannot fail over"));
     fail_over(lab);
