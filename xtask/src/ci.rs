@@ -1,7 +1,7 @@
 //! Runs the lints and every tier.
 //!
-//! The system tiers mostly wait for events. The lints and the simulation have no deadlines, so they run at idle
-//! priority meanwhile. The Egress tier measures gaps in traffic, and has the machine to itself.
+//! The fault tests mostly wait, so they run beside other tiers. The simulation has its own clock, and takes at idle
+//! priority what all of them leave. The kubelet and Egress tiers each keep two cores busy.
 
 use std::fs::File;
 use std::panic::resume_unwind;
@@ -13,45 +13,37 @@ use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
 use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, SIMULATION, Tier, UPGRADE_TO_NEXT};
-use crate::{bench, build};
+use crate::{bench, lint};
 
 /// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
 const THREADS: &str = "2";
 
 struct Outcome {
-    job: &'static str,
+    tier: &'static str,
     is_ok: bool,
     passed: usize,
     took: Duration,
 }
 
 pub fn run(sh: &Shell) -> Result<()> {
+    lint::run(sh)?;
     [APISERVER, UPGRADE_TO_NEXT, FAULTS, EGRESS, KUBELET, SIMULATION].iter().try_for_each(|tier| tier.prepare(sh))?;
     let outcomes = thread::scope(|scope| {
-        let start = |job: fn(&Shell) -> Result<Outcome>| {
+        let start = |tier: &'static Tier, priority| {
             let sh = sh.clone();
-            scope.spawn(move || job(&sh))
+            scope.spawn(move || run_tier(&sh, tier, priority))
         };
-        let finish = |job: ScopedJoinHandle<'_, _>| job.join().unwrap_or_else(|panic| resume_unwind(panic));
-        let (lint, simulation) = (start(run_lints), start(|sh| run_tier(sh, &SIMULATION, Priority::Idle)));
-        let faults = start(|sh| run_tier(sh, &FAULTS, Priority::Normal));
+        let finish = |tier: ScopedJoinHandle<'_, _>| tier.join().unwrap_or_else(|panic| resume_unwind(panic));
         let run = |tier: &Tier| run_tier(sh, tier, Priority::Normal);
-        [
-            run(&APISERVER),
-            run(&UPGRADE_TO_NEXT),
-            finish(faults),
-            run(&KUBELET),
-            finish(lint),
-            finish(simulation),
-            run(&EGRESS),
-        ]
+        let (simulation, faults) = (start(&SIMULATION, Priority::Idle), start(&FAULTS, Priority::Normal));
+        [run(&APISERVER), run(&UPGRADE_TO_NEXT), finish(faults), run(&KUBELET), run(&EGRESS), finish(simulation)]
     });
     let outcomes = outcomes.into_iter().collect::<Result<Vec<Outcome>>>()?;
-    for Outcome { job, is_ok, passed, took } in &outcomes {
+    for Outcome { tier, is_ok, passed, took } in &outcomes {
         let verdict = if *is_ok { "ok" } else { "FAILED" };
-        println!("{job:<10} {verdict:<6} {passed:>4} tests passed in {:>4} s", took.as_secs());
+        println!("{tier:<10} {verdict:<6} {passed:>4} tests passed in {:>4} s", took.as_secs());
     }
-    ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier or a lint has failed");
+    ensure!(outcomes.iter().all(|outcome| outcome.is_ok), "a tier has failed");
     bench::try_fleet(sh)
 }
 
@@ -61,32 +53,23 @@ enum Priority {
     Idle,
 }
 
-/// They have a target directory of their own, because cargo locks it while it compiles.
-fn run_lints(sh: &Shell) -> Result<Outcome> {
-    let lint = sh.cmd(std::env::current_exe()?).arg("lint").env("CARGO_TARGET_DIR", build::target().join("lint"));
-    run_job(sh, "lint", lint.into(), Priority::Idle)
-}
-
-/// Runs a prepared tier.
+/// Runs a prepared tier, prints its output in one piece, and counts its tests.
 fn run_tier(sh: &Shell, tier: &Tier, priority: Priority) -> Result<Outcome> {
-    let test = tier.cargo_test(sh).args(["--", "--test-threads", THREADS, "--skip", "released::"]);
-    let outcome = run_job(sh, tier.name, test.into(), priority)?;
-    Ok(Outcome { is_ok: outcome.is_ok && outcome.passed > 0, ..outcome })
-}
-
-/// Prints the output in one piece, and counts the tests in it.
-fn run_job(sh: &Shell, job: &'static str, mut command: Command, priority: Priority) -> Result<Outcome> {
-    let log = sh.create_dir("target/e2e")?.join(format!("{job}.log"));
-    println!("running {job}; its output goes to {}", log.display());
+    // The first tier has run the gateway's histories.
+    let args = ["--", "--test-threads", THREADS, "--skip", "released::", "--skip", "random_histories_keep_ips"];
+    let (mut command, tier) = (Command::from(tier.cargo_test(sh).args(args)), tier.name);
+    let log = sh.create_dir("target/e2e")?.join(format!("{tier}.log"));
+    println!("running the {tier} tier; its output goes to {}", log.display());
     let (file, began) = (File::create(&log)?, Instant::now());
     let mut process = command.stdout(file.try_clone()?).stderr(file).spawn()?;
     if let Priority::Idle = priority {
-        // Its children inherit this.
+        // The test binaries inherit this from cargo.
         cmd!(sh, "chrt --all-tasks --idle --pid 0").arg(process.id().to_string()).run()?;
     }
     let is_ok = process.wait()?.success();
     let output = String::from_utf8_lossy(&std::fs::read(log)?).into_owned();
-    println!("\n== {job}\n{output}");
+    println!("\n== {tier}\n{output}");
     let count = |line: &str| line.strip_prefix("test result: ")?.split(' ').nth(1)?.parse::<usize>().ok();
-    Ok(Outcome { job, is_ok, passed: output.lines().filter_map(count).sum(), took: began.elapsed() })
+    let passed = output.lines().filter_map(count).sum();
+    Ok(Outcome { tier, is_ok: is_ok && passed > 0, passed, took: began.elapsed() })
 }

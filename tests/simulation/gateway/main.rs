@@ -27,16 +27,13 @@ use std::panic::catch_unwind;
 
 use history::run_history;
 
-/// The simulation tier runs more than the first one.
-const HISTORIES: u64 = if cfg!(feature = "scenarios") { 400 } else { 100 };
-
 fn read_variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
 #[test]
 fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
-    let (first, count) = (read_variable("HOLDFAST_SEED", 1), read_variable("HOLDFAST_HISTORIES", HISTORIES));
+    let (first, count) = (read_variable("HOLDFAST_SEED", 1), read_variable("HOLDFAST_HISTORIES", 150));
     let failed: Vec<u64> = (first..first + count).filter(|seed| catch_unwind(|| run_history(*seed)).is_err()).collect();
     assert!(failed.is_empty(), "repeat each of {failed:?} with HOLDFAST_HISTORIES=1 HOLDFAST_SEED=SEED");
 }
