@@ -247,3 +247,25 @@ fn a_proxy_in_the_environment_is_not_used_for_loopback() {
     let unparsable = [("HTTPS_PROXY", "http://CORP\\me:pw@127.0.0.1:1/ x")];
     Cluster::new().run("--helm", |preflight| _ = preflight.envs(unparsable)).expect(0);
 }
+
+#[test]
+fn the_settings_for_each_cni_are_printed() {
+    let with_daemon = |name: &str, variables: &[(&str, &str)]| {
+        let env: Vec<_> = variables.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
+        let spec = json!({"selector": {}, "template": {"spec": {"containers": [{"name": name, "env": env}]}}});
+        Cluster::new().with("daemonsets", json!([{"metadata": {"name": name, "namespace": "cni"}, "spec": spec}]))
+    };
+    let safe = ("IP_AUTODETECTION_METHOD", "kubernetes-internal-ip");
+    let pool = |cidr: &str| json!({"metadata": {"name": "p"}, "spec": {"cidr": cidr}});
+    let pools = with_daemon("calico-node", &[safe]).with("ippools", json!([pool("10.89.0.0/16"), pool("fd89::/48")]));
+    let six = "kubectl -n cni set env daemonset/calico-node IP6_AUTODETECTION_METHOD=kubernetes-internal-ip";
+    for (cluster, code, texts) in [
+        (with_daemon("calico-node", &[safe]), 0, &[][..]),
+        (with_daemon("calico-node", &[safe, ("FELIX_BPFENABLED", "true")]), 1, &["fail    CNI: Calico"]),
+        (with_daemon("calico-node", &[safe, ("IP6", "autodetect")]), 0, &["warning Calico", six]),
+        (pools, 0, &["warning Pod CIDRs", r"HOLDFAST_EGRESS_EXCEPT=10.89.0.0/16\,fd89::/48"]),
+        (with_daemon("kube-router", &[]), 0, &["warning packet marks", "HOLDFAST_MARK_MASK=0x7f00000"]),
+    ] {
+        cluster.expect("--egress-gateway", code, texts);
+    }
+}

@@ -14,7 +14,7 @@
 //! | `bgp` | the BGPPolicy CRD, and the permissions for it |
 //! | `storage` | storage classes and volumes |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
-//! | `cni` | CNI modes that bypass netfilter |
+//! | `cni` | CNI modes that bypass netfilter, and the settings for each CNI |
 
 mod antrea;
 mod api_services;
