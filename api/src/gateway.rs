@@ -8,8 +8,10 @@ use ring::hmac;
 
 use crate::v1;
 
-/// The source ports are split into at most 2^10 blocks.
-pub const PORT_DEPTH_MAX: u32 = 10;
+/// The source ports are split into at most 2^11 blocks.
+pub const PORT_DEPTH_MAX: u32 = 11;
+/// The upper half of the ports, which belongs to no Pod. An Egress Node uses one half of this block.
+pub const SHARED_BLOCK: u32 = 3;
 
 /// The value of a route in `RouteDigests`.
 pub fn digest_route(route: &v1::PodRoute) -> u64 {
@@ -19,7 +21,7 @@ pub fn digest_route(route: &v1::PodRoute) -> u64 {
 /// The source ports that a Pod may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourcePorts {
-    /// For connections from a port below 1024, which servers such as NFS require.
+    /// For connections from a port below 1024, which servers such as NFS require. The smallest blocks may have none.
     pub privileged: RangeInclusive<u16>,
     /// For all others.
     pub unprivileged: RangeInclusive<u16>,
@@ -30,11 +32,15 @@ impl SourcePorts {
     pub fn of(block: u32) -> Option<SourcePorts> {
         let depth = block.checked_ilog2().filter(|depth| *depth <= PORT_DEPTH_MAX)?;
         let part = |first: u32, count: u32| {
-            let size = count >> depth;
-            let start = first + (block - (1 << depth)) * size;
-            Some(u16::try_from(start.max(1)).ok()?..=u16::try_from((start + size - 1).max(1)).ok()?)
+            let [start, end] = [0, 1].map(|next| (first + (((block - (1 << depth) + next) * count) >> depth)).max(1));
+            Some(u16::try_from(start).ok()?..=u16::try_from(end - 1).ok()?)
         };
         Some(SourcePorts { privileged: part(0, 1024)?, unprivileged: part(1024, 64_512)? })
+    }
+
+    /// The range that has this port.
+    pub fn range_with(&self, port: u16) -> Option<&RangeInclusive<u16>> {
+        [&self.privileged, &self.unprivileged].into_iter().find(|range| range.contains(&port))
     }
 }
 
@@ -60,7 +66,7 @@ fn the_blocks_of_one_depth_divide_the_ports() {
     for depth in 0..=PORT_DEPTH_MAX {
         let blocks = (1 << depth..2 << depth).filter_map(SourcePorts::of);
         assert!(blocks.clone().flat_map(|it| it.unprivileged).eq(1024..=u16::MAX), "{depth}");
-        assert!(depth == PORT_DEPTH_MAX || blocks.flat_map(|it| it.privileged).eq(1..1024), "{depth}");
+        assert!(blocks.flat_map(|it| it.privileged).eq(1..1024), "{depth}");
     }
     assert_eq!([0, 2 << PORT_DEPTH_MAX].map(SourcePorts::of), [None, None]);
 }

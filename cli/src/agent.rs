@@ -106,7 +106,7 @@ struct GatewayArgs {
     /// Remove the gateway's nftables tables, routing rules, routes, IPs and tunnel from this Node, and exit
     #[arg(long)]
     cleanup: bool,
-    /// The interface for Egress IPs that are not in any interface's subnet
+    /// The interface for Egress IPs that are not in any interface's subnet, and the trunk for the VLANs of pools
     #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
     #[arg(value_parser = interface)]
     egress_interface: Option<String>,
@@ -129,8 +129,8 @@ struct GatewayArgs {
     #[arg(long, env = "HOLDFAST_LEASE_WITHOUT_QUORUM", value_name = "POLICY", default_value = "witnesses")]
     #[arg(value_parser = ["witnesses", "drop", "keep"], requires = "egress_gateway")]
     lease_without_quorum: String,
-    /// block: SNAT each Pod to its own range of source ports; keep: preserve source ports, at the risk of collisions
-    /// after a failover
+    /// block: SNAT each Pod to its own range of source ports, and to shared ones when that is full; keep: preserve
+    /// source ports, at the risk of collisions after a failover
     #[arg(long, env = "HOLDFAST_SOURCE_PORTS", value_name = "MODE", default_value = "block")]
     #[arg(value_parser = ["block", "keep"], requires = "egress_gateway")]
     source_ports: String,

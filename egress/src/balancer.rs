@@ -3,8 +3,8 @@
 //! An IP is *available* while a Node is assigned to host it. It stays available during a failover or a drain, because
 //! connections survive those, but would break if the Pod switched to another egress IP.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
 use holdfast_bridge::gateway::Balance;
@@ -22,6 +22,8 @@ pub struct Exit {
     pub node: Name,
     /// Whether that Node hosts it already.
     pub realised: bool,
+    /// The ports for connections beyond a Pod's block. With 0, the Egress keeps its source ports.
+    pub shared_block: u32,
 }
 
 #[derive(Default)]
@@ -31,6 +33,8 @@ pub struct Balancer {
     pub balances: HashMap<Name, Balance>,
     /// By Node.
     pub zones: HashMap<Name, Name>,
+    /// The Nodes whose agents keep all source ports.
+    pub keeping_nodes: HashSet<Name>,
     /// By Egress address. Static Egresses that share an address thus share its ports.
     users: HashMap<IpAddr, Users>,
 }

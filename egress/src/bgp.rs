@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Write;
 
 use holdfast_api::v1;
@@ -105,14 +105,25 @@ impl Bgp {
         true
     }
 
-    /// Adds each Node's policy and sessions, and a warning for each session that is down.
+    /// By policy, the Nodes whose speaker leaves a router to another daemon.
+    pub fn find_conflicts(&self) -> BTreeMap<Name, BTreeSet<Name>> {
+        let mut conflicts = BTreeMap::<_, BTreeSet<_>>::new();
+        for (node, _) in self.peers.iter().filter(|(_, peers)| peers.iter().any(|it| it.has_other_daemon)) {
+            if let Some(SpeakerConfig::On { policy, .. }) = self.speakers.get(node) {
+                conflicts.entry(policy.clone()).or_default().insert(node.clone());
+            }
+        }
+        conflicts
+    }
+
+    /// Adds each Node's policy and sessions, and their warnings.
     pub fn describe(&self, sessions: &mut [v1::NodeSession]) {
         for session in sessions {
             if let Some(SpeakerConfig::On { policy, .. }) = self.speakers.get(session.node.as_str()) {
                 session.bgp_policy = policy.to_string();
             }
             session.bgp_peers = self.peers.get(session.node.as_str()).cloned().unwrap_or_default();
-            session.warnings.extend(session.bgp_peers.iter().filter(|it| !is_established(it)).map(why_down));
+            session.warnings.extend(session.bgp_peers.iter().filter_map(describe_fault));
         }
     }
 
@@ -148,10 +159,19 @@ fn is_established(peer: &v1::BgpPeerStatus) -> bool {
     peer.state == ESTABLISHED
 }
 
-fn why_down(peer: &v1::BgpPeerStatus) -> String {
+fn describe_fault(peer: &v1::BgpPeerStatus) -> Option<String> {
     let v1::BgpPeerStatus { address, asn, state, error, .. } = peer;
     let colon = if error.is_empty() { "" } else { ": " };
-    format!("BGP peer {address} (AS {asn}) is in state {state}{colon}{error}")
+    let fault = if peer.lacks_restart_helper {
+        "is no graceful restart helper, so egress IPs move away whenever the agent restarts".to_owned()
+    } else if peer.is_router_restarting {
+        "is restarting gracefully, and keeps its routes".to_owned()
+    } else if is_established(peer) {
+        return None;
+    } else {
+        format!("is in state {state}{colon}{error}")
+    };
+    Some(format!("BGP peer {address} (AS {asn}) {fault}"))
 }
 
 fn message(config: SpeakerConfig) -> v1::BgpConfig {
@@ -162,6 +182,7 @@ fn message(config: SpeakerConfig) -> v1::BgpConfig {
         asn: it.asn,
         password: it.password.map(|password| password.expose().to_vec()).unwrap_or_default(),
         ttl: it.ttl,
+        hold_seconds: it.hold_seconds,
     };
     let peers = peers.into_iter().map(peer).collect();
     v1::BgpConfig { policy: policy.to_string(), local_asn, router_id: router_id.to_string(), peers }

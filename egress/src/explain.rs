@@ -13,6 +13,7 @@ use crate::health::Health;
 use crate::placements::{Host, Placements};
 use crate::routes::{Routes, too_old};
 use crate::status::AddressStates;
+use crate::traffic::Traffic;
 
 /// What the leader knows.
 pub struct Explainer<'a> {
@@ -21,6 +22,7 @@ pub struct Explainer<'a> {
     pub routes: &'a Routes,
     pub health: &'a Health,
     pub states: &'a AddressStates,
+    pub traffic: &'a Traffic,
     pub now: Instant,
 }
 
@@ -39,10 +41,26 @@ impl Explainer<'_> {
     fn paths(&self, pod: &PodSelection, address: IpAddr, destination: Option<IpAddr>) -> Vec<v1::EgressPath> {
         // The bridge may know a Pod a moment before the routes do.
         let egress = pod.egress.as_deref().unwrap_or_default().to_owned();
-        let v1::PodRoute { selected, egress, source, egress_node, realised, port_block, by_destination, .. } =
-            self.routes.route(address).unwrap_or_else(|| v1::PodRoute { egress, ..v1::PodRoute::default() });
-        let default =
-            v1::DestinationRoute { destinations: Vec::new(), egress, source, egress_node, realised, port_block };
+        let v1::PodRoute {
+            selected,
+            egress,
+            source,
+            egress_node,
+            realised,
+            port_block,
+            shared_block,
+            by_destination,
+            ..
+        } = self.routes.route(address).unwrap_or_else(|| v1::PodRoute { egress, ..v1::PodRoute::default() });
+        let default = v1::DestinationRoute {
+            destinations: Vec::new(),
+            egress,
+            source,
+            egress_node,
+            realised,
+            port_block,
+            shared_block,
+        };
         let routes = match destination {
             Some(to) => vec![longest_match(by_destination, to).unwrap_or(default)],
             None => std::iter::once(default).chain(by_destination).collect(),
@@ -63,7 +81,7 @@ impl Explainer<'_> {
         let (node, egress_node) = (&pod.node, route.egress_node.as_str());
         let egress = (!route.egress.is_empty()).then(|| Name::from(route.egress.as_str()));
         let exempt = destination.and_then(|to| self.exemption(node, address, to));
-        let rule = match self.routes.is_applied(node, address) {
+        let rule = match self.has_rule(node, address) {
             Some(true) => "yes",
             Some(false) => "pending",
             None => "unknown",
@@ -75,7 +93,10 @@ impl Explainer<'_> {
             _ => "unknown",
         };
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
-        let verdict = match (&egress, route.source.parse()) {
+        let mut verdict = match (&egress, route.source.parse()) {
+            _ if (rule == "pending" && self.routes.is_connected(node)) || self.traffic.rule_error(node).is_some() => {
+                self.explain_missing_rule(node)
+            }
             (None, _) if pod.egress.is_none() => {
                 "No Egress selects the Pod, so the CNI decides the source IP.".to_owned()
             }
@@ -94,6 +115,12 @@ impl Explainer<'_> {
                 ),
             },
             (Some(egress), Ok(source)) => match self.states.realised(egress, source) {
+                Some(Realised::On(host)) if self.has_rule(&host, address) == Some(false) => {
+                    format!("The Egress Node {host} has not confirmed its rule for this Pod yet.")
+                }
+                Some(Realised::On(_)) if rule == "unknown" => {
+                    format!("The agent on Node {node} is too old to confirm that it applies SNAT to {source}.")
+                }
                 Some(Realised::On(_)) => {
                     format!("SNAT to {source} on Node {egress_node}.{}", self.balance(egress, node, egress_node))
                 }
@@ -102,8 +129,9 @@ impl Explainer<'_> {
                 Some(Realised::Unplaced) | None => format!("Traffic is dropped: {source} is not assigned to a Node."),
             },
         };
-        let ports =
-            SourcePorts::of(route.port_block).filter(|_| !self.health.of(node).is_none_or(|it| it.keeps_source_ports));
+        if let Some(source) = route.source.parse().ok().filter(|_| exempt.is_none()) {
+            verdict.extend(self.list_warnings(node, source, destination).map(|it| format!(" Warning: {it}.")));
+        }
         let mut path = v1::EgressPath {
             pod_address: address.to_string(),
             verdict,
@@ -117,13 +145,35 @@ impl Explainer<'_> {
             Some(why) => path.exempt = why,
             None if route.source.is_empty() => {}
             None => {
-                path.source_ports = ports
-                    .map(|it| format!("{}-{}", it.unprivileged.start(), it.unprivileged.end()))
-                    .unwrap_or_default();
+                [path.source_ports, path.shared_ports] = [route.port_block, route.shared_block].map(|block| {
+                    let ports = SourcePorts::of(block).filter(|_| rule == "yes").map(|it| it.unprivileged);
+                    ports.map(|it| format!("{}-{}", it.start(), it.end())).unwrap_or_default()
+                });
                 (path.source, path.egress_node) = (route.source, route.egress_node);
             }
         }
         path
+    }
+
+    fn has_rule(&self, node: &Name, pod: IpAddr) -> Option<bool> {
+        self.routes.is_applied(node, pod).map(|is_applied| is_applied && self.traffic.rule_error(node).is_none())
+    }
+
+    fn explain_missing_rule(&self, node: &str) -> String {
+        let cause = self.traffic.rule_error(node).map(|error| format!(": {error}")).unwrap_or_default();
+        format!("Node {node} has not confirmed its rule for this Pod, which may leave with the Node's IP{cause}.")
+    }
+
+    /// An outage is in the verdict already.
+    fn list_warnings(&self, node: &Name, source: IpAddr, destination: Option<IpAddr>) -> impl Iterator<Item = String> {
+        let faults = self
+            .traffic
+            .faults_of(source)
+            .filter(move |it| !it.kind.is_outage() && it.pod_node.as_ref().is_none_or(|it| it == node));
+        let peer = destination.and_then(|to| self.routes.pod_name(to)).map(|pod| {
+            format!("the destination is Pod {pod}, but is not exempt: add the CNI's Pod CIDR to --egress-except")
+        });
+        faults.map(|it| it.message.clone()).chain(peer)
     }
 
     /// A sentence on how the address was chosen, after a space. It is empty for the default.

@@ -16,12 +16,19 @@ use crate::sessions::AddressState;
 /// The most Nodes that a status names.
 const NAMED_MAX: usize = 3;
 
-/// What agents of the earlier release lack.
+/// What agents of an earlier release lack.
 #[derive(Clone, Copy, Debug)]
 pub enum Feature {
     RoutedIps,
     /// An Egress with destinations or a balance.
     Steering,
+    Vlans,
+}
+
+impl Feature {
+    fn is_missing_in(self, agent: &Agent) -> bool {
+        if let Feature::Vlans = self { agent.ignores_vlans } else { agent.is_of_earlier_release() }
+    }
 }
 
 impl fmt::Display for Feature {
@@ -29,11 +36,12 @@ impl fmt::Display for Feature {
         f.write_str(match self {
             Feature::RoutedIps => "routed IPs (BGP)",
             Feature::Steering => "Egress destinations or balancing",
+            Feature::Vlans => "VLAN tagging",
         })
     }
 }
 
-/// For each ExternalIPPool that needs such features, one of them.
+/// For each ExternalIPPool that needs such features, the newest of them.
 pub struct Needs(BTreeMap<Name, Feature>);
 
 impl FromIterator<(Name, Feature)> for Needs {
@@ -65,7 +73,7 @@ impl Needs {
         let is_barred = |node: &Name| {
             // Between two streams the agent's release is unknown, so an exclusion lasts until a newer agent reports.
             let stays = || !has_health(node) && decided.exclusions.get(node).is_some_and(|it| it.contains(&pool.name));
-            (agents.get(node).is_some_and(Agent::is_of_earlier_release) && !hosts.contains(node)) || stays()
+            (agents.get(node).is_some_and(|it| feature.is_missing_in(it)) && !hosts.contains(node)) || stays()
         };
         let barred = decided.nodes.iter().filter(|(node, host)| is_barred(node) && pool.selector.matches(&host.labels));
         barred.map(|(node, _)| node).collect()
@@ -110,12 +118,15 @@ impl Needs {
         if self.0.is_empty() {
             return Vec::new();
         }
-        let old: Vec<&Name> =
-            agents.iter().filter(|(_, it)| it.is_of_earlier_release()).map(|(node, _)| node).collect();
+        let old: Vec<_> = agents.iter().filter(|(_, it)| it.is_of_earlier_release() || it.ignores_vlans).collect();
         let of_pool = |pool: &'a Pool| {
             let feature = *self.0.get(&pool.name)?;
             let is_selected = |node: &Name| decided.nodes.get(node).is_some_and(|it| pool.selector.matches(&it.labels));
-            let nodes: BTreeSet<&Name> = old.iter().copied().filter(|node| is_selected(node)).collect();
+            let nodes: BTreeSet<&Name> = old
+                .iter()
+                .filter(|(node, it)| feature.is_missing_in(it) && is_selected(node))
+                .map(|(node, _)| *node)
+                .collect();
             (!nodes.is_empty()).then_some((&pool.name, feature, nodes))
         };
         decided.pools.iter().filter_map(of_pool).collect()

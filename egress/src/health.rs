@@ -125,7 +125,9 @@ impl Health {
     pub fn why_unfit(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
         let on_lan = self.conflicting_lan(node, pool).filter(|lan| lan.is_confirmed);
         let unserved = self.of(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(lan_conflict));
-        unserved.or_else(|| self.is_isolated(node, now).then(|| tunnel_fault(&self.unreached(node, now))))
+        unserved.or_else(|| {
+            self.is_isolated(node, now).then(|| self.describe_tunnel_fault(node, &self.unreached(node, now)))
+        })
     }
 
     /// The LAN that has a pool which this Node would advertise as routes. Its hosts would not find such an IP.
@@ -139,9 +141,16 @@ impl Health {
         let health = self.of(node)?;
         let fault =
             Some(if address.is_ipv4() { &health.ipv4_fault } else { &health.ipv6_fault }).filter(|it| !it.is_empty());
-        fault
-            .cloned()
-            .or_else(|| self.unreached(node, now).contains(&egress_node).then(|| tunnel_fault(&[egress_node])))
+        fault.cloned().or_else(|| {
+            self.unreached(node, now).contains(&egress_node).then(|| self.describe_tunnel_fault(node, &[egress_node]))
+        })
+    }
+
+    fn describe_tunnel_fault(&self, node: &str, peers: &[&str]) -> String {
+        let named = peers.iter().take(3).copied().collect::<Vec<_>>().join(", ");
+        let port = self.of(node).map(|it| it.tunnel_port).filter(|port| *port != 0);
+        let port = port.map_or_else(|| "the UDP port".to_owned(), |port| format!("port {port}/udp"));
+        format!("the tunnel does not reach {named}: open {port} (--tunnel-port) between the Nodes")
     }
 
     /// All that an operator should correct on a Node.
@@ -155,9 +164,11 @@ impl Health {
             Some(format!("{verb} host Egress IPs of pool {pool}: {}", lan_conflict(lan)))
         });
         let pools = unserved.chain(routed);
-        let tunnel = Some(self.unreached(node, now)).filter(|it| !it.is_empty()).map(|it| tunnel_fault(&it));
+        let tunnel =
+            Some(self.unreached(node, now)).filter(|it| !it.is_empty()).map(|it| self.describe_tunnel_fault(node, &it));
         let others = [&health.ipv4_fault, &health.ipv6_fault].into_iter().chain(&health.warnings);
-        let all: BTreeSet<_> = pools.chain(tunnel).chain(others.filter(|it| !it.is_empty()).cloned()).collect();
+        let others = others.filter(|it| !it.is_empty() && health.unserved_pools.values().all(|why| why != *it));
+        let all: BTreeSet<_> = pools.chain(tunnel).chain(others.cloned()).collect();
         all.into_iter().collect()
     }
 }
@@ -165,11 +176,6 @@ impl Health {
 fn lan_conflict(lan: &Lan) -> String {
     let other = lan.nodes.first().map_or("", Name::as_str);
     format!("the pool is in a subnet of Node {other}, so it uses ARP or NDP there, not BGP: set its nodeSelector")
-}
-
-fn tunnel_fault(peers: &[&str]) -> String {
-    let named = peers.iter().take(3).copied().collect::<Vec<_>>().join(", ");
-    format!("the tunnel does not reach {named}: open the UDP port of --tunnel-port between the Nodes")
 }
 
 #[test]

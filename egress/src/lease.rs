@@ -66,6 +66,10 @@ pub struct Agent {
     pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
     pub own_addresses: BTreeSet<IpAddr>,
     pub trouble: String,
+    /// Whether it would send the frames of a VLAN's IP untagged.
+    pub ignores_vlans: bool,
+    /// The assigned IPs whose connections it was handed.
+    pub handed_over: BTreeSet<IpAddr>,
     activity: Activity,
     stream: Option<Stream>,
 }
@@ -117,6 +121,8 @@ impl Agent {
             inherited: BTreeMap::new(),
             carried: BTreeMap::new(),
             trouble: String::new(),
+            ignores_vlans: false,
+            handed_over: BTreeSet::new(),
             activity: Activity::Awake,
             stream: None,
         }
@@ -269,7 +275,7 @@ impl Agent {
         let Some(stream) = &mut self.stream else { return false };
         let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
-        self.trouble = report.trouble;
+        (self.trouble, self.ignores_vlans) = (report.trouble, !report.supports_vlans);
         if report.lease == 0 || is_release_overdue {
             return false;
         }
@@ -381,8 +387,10 @@ impl Agent {
         self.may_hold.iter_mut().for_each(|held| held.extend(assignments.keys()));
         if let Some(stream) = &mut self.stream {
             stream.has_new_assignments |= self.assignments != assignments;
+            self.handed_over.extend(hand_overs.iter().filter_map(|it| it.address.parse::<IpAddr>().ok()));
             stream.hand_overs.extend(hand_overs);
         }
+        self.handed_over.retain(|address| assignments.contains_key(address));
         self.unreleased.retain(|address, _| !assignments.contains_key(address));
         self.assignments = assignments;
     }

@@ -18,6 +18,7 @@
 //! | `topology` | topology distribution to Nodes |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
+//! | `traffic` | where the connections of an egress IP stop |
 //! | `messages`, `metrics` | the engines' inputs and outputs, and what they count |
 //! | `status`, `explain` | the state of each IP, and the egress path of one Pod |
 //! | `bgp` | the configuration and the sessions of the agents' BGP speakers |
@@ -57,6 +58,7 @@ mod status;
 mod streams;
 mod term;
 mod topology;
+mod traffic;
 mod watchlist;
 mod witnesses;
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{Realisation, SpeakerConfig, Update};
+use holdfast_bridge::gateway::{Notice, Realisation, SpeakerConfig, Update};
 use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::{Action, Millis, Name};
 
@@ -66,6 +66,7 @@ pub enum Output {
     Propose(Rows, Box<Action>),
     /// The state of each IP of each Egress.
     Status(BTreeMap<(Name, IpAddr), Realisation>),
+    Notice(Notice),
     /// Why no egress IP could fail over now.
     FailoverBlocker(Option<String>),
 }

@@ -1,5 +1,6 @@
 //! The gateway's Prometheus metrics. No decision depends on them.
 
+use holdfast_bridge::gateway::TrafficFault;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -17,14 +18,16 @@ pub struct Metrics {
     sessions: Labelled<Gauge>,
     addresses: Labelled<Gauge>,
     bgp_peers: Labelled<Gauge>,
+    faults: Family<[(&'static str, String); 1], Gauge>,
 }
 
 impl Default for Metrics {
     fn default() -> Metrics {
         let moves: Labelled<_> = Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.002, 2.0, 16)));
         drop(["release", "take"].map(|step| moves.get_or_create_owned(&[("step", step)])));
-        let (renewals, failover_blocked, sessions, addresses, bgp_peers) = Default::default();
-        let metrics = Metrics { renewals, moves, failover_blocked, sessions, addresses, bgp_peers };
+        let (renewals, failover_blocked, sessions, addresses, bgp_peers, faults) = Default::default();
+        let metrics = Metrics { renewals, moves, failover_blocked, sessions, addresses, bgp_peers, faults };
+        metrics.count_faults(&[]);
         metrics.count_states(&[], &[]);
         metrics.count_bgp_peers(0, 0);
         metrics
@@ -39,6 +42,7 @@ impl Metrics {
         let help = "Duration of each step of an Egress IP move: release by the old Node, takeover by the new Node";
         registry.register_with_unit("gateway_move_duration", help, Unit::Seconds, self.moves.clone());
         registry.register("gateway_bgp_peers", "BGP sessions of all agents by state", self.bgp_peers.clone());
+        registry.register("gateway_traffic_faults", "Egress IPs by their worst measured fault", self.faults.clone());
         let help = "1 while too few witnesses respond for any egress IP to fail over";
         registry.register("gateway_failover_blocked", help, self.failover_blocked.clone());
     }
@@ -46,6 +50,13 @@ impl Metrics {
     pub(super) fn count_bgp_peers(&self, established: i64, down: i64) {
         self.bgp_peers.get_or_create(&[("state", "established")]).set(established);
         self.bgp_peers.get_or_create(&[("state", "down")]).set(down);
+    }
+
+    pub(super) fn count_faults(&self, worst: &[TrafficFault]) {
+        for kind in TrafficFault::ALL {
+            let count = worst.iter().map(|it| i64::from(*it == kind)).sum();
+            self.faults.get_or_create(&[("reason", kind.reason().to_string())]).set(count);
+        }
     }
 
     /// Sets the gauges, from the state of each session and of each address.

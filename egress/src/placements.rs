@@ -116,6 +116,7 @@ impl Placements {
                 name: id.name.to_string(),
                 addresses: row.ranges.iter().map(|range| range.first().to_string()).collect(),
                 gateway: gateway(row.wanted.subnet.as_ref()),
+                vlan: row.wanted.subnet.as_ref().and_then(|it| it.vlan).unwrap_or(0),
             },
         });
         let steering = tables.egresses().keys().map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
@@ -145,9 +146,14 @@ impl Placements {
 
     /// The cluster topology that every agent receives.
     pub fn topology(&self, cluster: &Cluster) -> v1::Topology {
+        let tagged: Vec<&Pool> = self.pools.iter().filter(|pool| pool.message.vlan != 0).collect();
+        let vlans = |host: &Host| {
+            tagged.iter().filter(|it| it.selector.matches(&host.labels)).map(|it| it.message.vlan).collect()
+        };
         let nodes = cluster.nodes.iter().map(|(name, node)| v1::topology::Node {
             name: name.to_string(),
             addresses: node.addresses.iter().map(ToString::to_string).collect(),
+            vlans: self.nodes.get(name).map(vlans).unwrap_or_default(),
         });
         let ranges = |kind| self.ranges.iter().filter(move |(pool, _)| pool.kind == kind).map(|(_, it)| it);
         v1::Topology {
@@ -188,19 +194,15 @@ fn address(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &E
     let placement = tables.placements().get(&address).filter(|_| item.pool.is_some());
     let pool = item.pool.clone().and_then(|name| tables.pools().get(&PoolId { kind: PoolKind::ExternalIpPool, name }));
     let subnet = pool.and_then(|pool| pool.wanted.subnet.as_ref());
-    let place = match (&item.pool, subnet.and_then(|subnet| subnet.vlan).filter(|vlan| *vlan != 0)) {
-        (None, _) if tables.grants().contains_key(&address) => {
+    let place = match &item.pool {
+        None if tables.grants().contains_key(&address) => {
             Place::Refused(format!("{address} is already allocated from a pool to another owner"))
         }
-        (None, _) => {
+        None => {
             let named = |it: &Cluster| it.static_nodes.get(&egress).cloned().map_or(Owner::Any, Owner::Only);
             Place::Static(cluster.map_or(Owner::Unknown, named))
         }
-        (Some(pool), Some(vlan)) => Place::Refused(format!(
-            "pool {pool} has subnetInfo.vlan {vlan}, but VLAN tagging is not supported: remove the field, and give \
-             the Nodes an interface in this VLAN"
-        )),
-        (Some(_), None) => placement.map_or(Place::Nowhere, |it| Place::On(it.node.clone())),
+        Some(_) => placement.map_or(Place::Nowhere, |it| Place::On(it.node.clone())),
     };
     let (rate_bits_per_second, burst_bits) = holdfast_bridge::gateway::bandwidth(ledger, &egress).unwrap_or_default();
     let assignment = v1::Assignment {
@@ -211,6 +213,7 @@ fn address(ledger: &Ledger, cluster: Option<&Cluster>, row: &EgressRow, item: &E
         rate_bits_per_second,
         burst_bits,
         is_continued: false,
+        vlan: subnet.and_then(|it| it.vlan).unwrap_or(0),
     };
     Some(Item {
         egress,

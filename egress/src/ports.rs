@@ -1,14 +1,40 @@
-//! A buddy allocator that gives each Pod of an egress IP an exclusive block of SNAT source ports.
+//! The SNAT source ports of an egress IP. A buddy allocator gives each Pod an exclusive block of the lower half, and the
+//! upper half is shared.
 //!
 //! Block 2^d + i is part i of 2^d equal parts, so the halves of block b are 2b and 2b + 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_api::gateway::PORT_DEPTH_MAX;
+use holdfast_api::gateway::{PORT_DEPTH_MAX, SHARED_BLOCK};
+use holdfast_statemachine::Name;
 
-/// No block is larger than an eighth, so that the first eight Pods take nothing from each other.
-const LARGEST: std::ops::Range<u32> = 8..16;
+/// The eighths that are not shared. A Pod has a whole one only from a leader of 0.2.0.
+const LARGEST: std::ops::Range<u32> = 8..12;
+
+/// The half of the shared ports that an IP's Node uses.
+///
+/// Only that Node knows which Pod has which shared port. A successor that is not handed its connections uses the other
+/// half, so that what a server still sends to those ports reaches no other Pod.
+pub struct SharedPorts {
+    pub block: u32,
+    /// The Node that has the connections.
+    pub host: Option<Name>,
+}
+
+impl Default for SharedPorts {
+    fn default() -> SharedPorts {
+        SharedPorts { block: 2 * SHARED_BLOCK, host: None }
+    }
+}
+
+impl SharedPorts {
+    pub fn set_host(&mut self, node: &Name, has_hand_over: bool) {
+        if self.host.replace(node.clone()).as_ref() != Some(node) && !has_hand_over {
+            self.block ^= 1;
+        }
+    }
+}
 
 /// The blocks of one Egress address.
 pub struct PortBlocks {
@@ -44,8 +70,9 @@ impl PortBlocks {
     /// Gives a Pod the largest free block, or else half of the largest block. Returns the Pod that has lost that half.
     /// Beyond 1,024 Pods it gives nothing.
     pub fn take(&mut self, pod: IpAddr) -> Option<IpAddr> {
-        if let Some(block) = self.free.pop_first() {
-            self.give(pod, block);
+        if let Some(&block) = self.free.first() {
+            // So the first eight Pods take nothing from each other.
+            self.claim(pod, if LARGEST.contains(&block) { 2 * block } else { block });
             return None;
         }
         let (block, other) = self.used.first_entry().filter(|it| *it.key() < 1 << PORT_DEPTH_MAX)?.remove_entry();
@@ -87,7 +114,7 @@ fn no_two_pods_share_a_port_and_1024_fit() {
         blocks.of_pod.values().filter_map(|it| SourcePorts::of(*it)).map(|it| it.unprivileged).collect();
     ranges.sort_by_key(|range| *range.start());
     assert_eq!(ranges.len(), 1_024);
-    assert!(ranges.into_iter().flatten().eq(1_024..=u16::MAX));
+    assert!(ranges.into_iter().flatten().eq(1_024..33_280));
     (0..3_000).for_each(|number| blocks.release(pod(number)));
     assert!(blocks.used.is_empty() && blocks.free.into_iter().eq(LARGEST));
 }

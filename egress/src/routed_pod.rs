@@ -57,7 +57,10 @@ impl RoutedPod {
             way.egress.extend(egress.map(Name::as_str));
             if let Some(exit) = egress.and_then(|it| self.leg(it)?.exit.as_ref()) {
                 (way.source, way.egress_node) = (exit.address.to_string(), exit.node.to_string());
-                (way.realised, way.port_block) = (exit.realised, balancer.block(exit.address, address));
+                way.realised = exit.realised;
+                if exit.shared_block != 0 && !balancer.keeping_nodes.contains(&self.selection.node) {
+                    (way.port_block, way.shared_block) = (balancer.block(exit.address, address), exit.shared_block);
+                }
             }
             way
         };
@@ -65,7 +68,7 @@ impl RoutedPod {
             destinations: cidrs.iter().map(ToString::to_string).collect(),
             ..way(egress.as_ref())
         });
-        let v1::DestinationRoute { egress, source, egress_node, realised, port_block, .. } =
+        let v1::DestinationRoute { egress, source, egress_node, realised, port_block, shared_block, .. } =
             way(self.selection.egress.as_ref());
         v1::PodRoute {
             address: address.to_string(),
@@ -79,6 +82,7 @@ impl RoutedPod {
             realised,
             egress,
             port_block,
+            shared_block,
             by_destination: by_destination.collect(),
         }
     }
@@ -101,6 +105,7 @@ pub fn selection_of(route: &v1::PodRoute) -> PodAddress {
         egress: name(&route.egress),
         by_destination: by_destination.collect(),
         is_orphan: false,
+        name: None,
     }
 }
 

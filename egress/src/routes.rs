@@ -249,11 +249,25 @@ impl Routes {
         }
     }
 
-    /// Whether a Node runs a Pod that leaves from this address.
-    pub fn is_used_on(&self, node: &Name, egress_ip: IpAddr) -> bool {
+    /// The egress IPs from which the Pods of a Node leave. They may repeat.
+    pub fn ips_used_on(&self, node: &Name) -> impl Iterator<Item = IpAddr> {
         let pods = self.of_node.0.get(node).into_iter().flatten().filter_map(|at| self.pods.get(at));
-        let mut legs = pods.filter(|pod| pod.selection.node == *node).flat_map(|pod| &pod.legs);
-        legs.any(|leg| leg.exit.as_ref().is_some_and(|it| it.address == egress_ip))
+        let legs = pods.filter(move |pod| pod.selection.node == *node).flat_map(|pod| &pod.legs);
+        legs.filter_map(|leg| Some(leg.exit.as_ref()?.address))
+    }
+
+    /// `NAMESPACE/NAME` of the Pod with this IP.
+    pub fn pod_name(&self, address: IpAddr) -> Option<String> {
+        self.pods.get(&address)?.selection.name.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"))
+    }
+
+    /// Notes whether a Node's agent keeps source ports. If so, the Egress Nodes must keep them too.
+    pub fn set_keeps_ports(&mut self, node: &Name, keeps: bool) {
+        let nodes = &mut self.balancer.keeping_nodes;
+        let has_changed = if keeps { nodes.insert(node.clone()) } else { nodes.remove(node) };
+        if has_changed {
+            self.of_node.get(node).into_iter().for_each(|address| self.index(address, true));
+        }
     }
 
     /// Why the traffic of a Pod by an Egress is dropped for an old agent. Without a Pod, that of any Pod.

@@ -337,6 +337,9 @@ impl Sessions {
             Place::Nowhere => Err(AddressState::Unplaced),
             Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
             Place::On(node) => match self.agents.get(node) {
+                Some(agent) if agent.ignores_vlans && it.assignment.vlan != 0 => {
+                    Err(AddressState::Blocked(format!("Node {node} cannot tag its frames")))
+                }
                 Some(agent) if agent.may_host_ips() => Ok((node, agent)),
                 Some(agent) if agent.state() == Some(&SessionState::Vanished) => Err(AddressState::Blocked(format!(
                     "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \

@@ -1,11 +1,11 @@
 //! The state of each egress IP, for the status of Egresses and the `Describe` response.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::{timestamp, v1};
-use holdfast_bridge::gateway::{Realisation, Realised};
+use holdfast_bridge::gateway::{Realisation, Realised, TrafficFault};
 use holdfast_statemachine::session::SessionState;
 use holdfast_statemachine::{Millis, Name};
 
@@ -14,7 +14,11 @@ use crate::health::Health;
 use crate::lease::{Agent, millis};
 use crate::messages::{Output, Turn};
 use crate::metrics::Metrics;
-use crate::placements::Placements;
+use crate::placements::{Item, Placements};
+use crate::traffic::Traffic;
+
+/// The most faults, and the most withdrawn Nodes, that are shown for one IP.
+const SHOWN_MAX: usize = 3;
 
 /// The state of each Egress IP, and the time of its last transition.
 #[derive(Default)]
@@ -25,6 +29,8 @@ struct Since {
     state: AddressState,
     instant: Instant,
     time: Millis,
+    faults: Vec<(TrafficFault, String)>,
+    withdrawals: Vec<String>,
 }
 
 impl AddressStates {
@@ -35,6 +41,7 @@ impl AddressStates {
         turn: Turn,
         sessions: &Sessions,
         decided: &Placements,
+        traffic: &Traffic,
         states: Vec<AddressState>,
     ) -> Option<Output> {
         let state = |state: &AddressState| match state {
@@ -46,11 +53,20 @@ impl AddressStates {
         let of_sessions: Vec<_> = sessions.agents.values().filter_map(Agent::state).map(SessionState::name).collect();
         metrics.count_states(&of_sessions, &states.iter().map(state).collect::<Vec<_>>());
         let (instant, now) = (turn.now, turn.wall_clock);
+        let withdrawn: Vec<_> =
+            sessions.agents.iter().filter(|(_, it)| it.has_stream() && !it.trouble.is_empty()).collect();
         let all = decided.addresses.iter().zip(states).map(|(address, state)| {
             let key = (address.egress.clone(), address.address);
+            let faults: BTreeSet<_> = traffic.faults_of(key.1).map(|it| (it.kind, &it.message)).collect();
+            let faults = faults.into_iter().take(SHOWN_MAX).map(|(kind, message)| (kind, message.clone())).collect();
+            let withdrawals = if state == AddressState::Unplaced {
+                describe_withdrawals(address, decided, &withdrawn)
+            } else {
+                Vec::new()
+            };
             if let Some(before) = self.0.as_ref().and_then(|all| all.get(&key)) {
                 let step = match (&before.state, &state) {
-                    (same, _) if *same == state => return (key, before.clone()),
+                    (same, _) if *same == state => return (key, Since { state, faults, withdrawals, ..*before }),
                     (AddressState::Waiting(..), AddressState::Taking(_)) => Some("release"),
                     (AddressState::Taking(_), AddressState::Carried(_)) => Some("take"),
                     _ => None,
@@ -60,20 +76,39 @@ impl AddressStates {
                 }
             }
             // A new leader knows only when the ledger decided it.
-            (key, Since { state, instant, time: if self.0.is_some() { now } else { address.at } })
+            (key, Since { state, instant, faults, withdrawals, time: if self.0.is_some() { now } else { address.at } })
         });
         let all: BTreeMap<_, _> = all.collect();
         if self.0.as_ref() == Some(&all) {
             return None;
         }
+        metrics.count_faults(&all.values().filter_map(|it| Some(it.faults.first()?.0)).collect::<Vec<_>>());
         let realised = self.0.insert(all).iter();
-        let realised =
-            realised.map(|(key, it)| (key.clone(), Realisation { since: it.time, state: it.state.realised(key.1) }));
+        let realised = realised.map(|(key, it)| {
+            (
+                key.clone(),
+                Realisation {
+                    since: it.time,
+                    state: it.state.realised(key.1),
+                    faults: it.faults.clone(),
+                    withdrawals: it.withdrawals.clone(),
+                },
+            )
+        });
         Some(Output::Status(realised.collect()))
     }
 
     pub fn has_begun(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// The Node of each IP that is hosted.
+    pub fn hosts(&self) -> HashMap<IpAddr, &Name> {
+        let hosts = self.0.iter().flatten().filter_map(|((_, address), it)| match &it.state {
+            AddressState::Carried(node) | AddressState::Impaired(node, _) => Some((*address, node)),
+            _ => None,
+        });
+        hosts.collect()
     }
 
     pub fn realised(&self, egress: &Name, address: IpAddr) -> Option<Realised> {
@@ -102,10 +137,20 @@ impl AddressStates {
             let carried = sessions.agents.get(&*node).and_then(|agent| agent.carried.get(address));
             let (packets, bytes) = carried.map(|it| (it.packets, it.bytes)).unwrap_or_default();
             let (egress, address) = (egress.to_string(), address.to_string());
-            v1::RealisedAddress { egress, address, node, why_not, since: timestamp(it.time), packets, bytes }
+            let warnings = it.faults.iter().map(|(_, message)| message).chain(&it.withdrawals);
+            let warnings = warnings.filter(|it| **it != why_not).cloned().collect();
+            v1::RealisedAddress { egress, address, node, why_not, since: timestamp(it.time), packets, bytes, warnings }
         };
         let addresses = self.0.as_ref()?.iter().map(address).collect();
         let sessions = sessions.agents.iter().map(session).collect();
         Some(v1::DescribeResponse { enabled: true, sessions, addresses, ..Default::default() })
     }
+}
+
+fn describe_withdrawals(item: &Item, decided: &Placements, withdrawn: &[(&Name, &Agent)]) -> Vec<String> {
+    let of_pool = withdrawn.iter().filter(|(node, _)| item.pool.as_ref().is_some_and(|it| decided.selects(it, node)));
+    of_pool
+        .take(SHOWN_MAX)
+        .map(|(node, it)| format!("the agent on Node {node} has withdrawn: {}", it.trouble))
+        .collect()
 }

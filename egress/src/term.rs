@@ -186,6 +186,7 @@ impl Term {
         }
         gateway.set_failover_blocker(None);
         gateway.count(&[], &[]);
+        gateway.metrics.count_faults(&[]);
     }
 
     fn start_coordinator(&self) -> Coordinator {
@@ -219,6 +220,7 @@ impl Term {
                 proposals.spawn(async move { (rows, propose(&node, term, *action).await) });
             }
             Output::Status(states) => self.gateway.view.publish(self.number, states),
+            Output::Notice(notice) => self.gateway.view.notify(notice),
             Output::FailoverBlocker(why) => self.gateway.set_failover_blocker(why),
         }
     }

@@ -85,7 +85,8 @@ mod tests {
 
     fn cluster(nodes: u16) -> v1::Topology {
         let ip = |first: u8, node: u16| format!("{first}.{}.{}.0", node / 256, node % 256);
-        let node = |it| v1::topology::Node { name: format!("node-{it:04}"), addresses: vec![ip(10, it)] };
+        let node =
+            |it| v1::topology::Node { name: format!("node-{it:04}"), addresses: vec![ip(10, it)], vlans: Vec::new() };
         let mut networks: Vec<_> = (0..nodes).map(|it| ip(11, it) + "/24").collect();
         networks.sort();
         let pools = vec!["192.0.2.0/24".to_owned()];

@@ -124,12 +124,14 @@ impl ListView for RealisedEgress {
         let mut lines = self.egress.lines();
         let pods = self.selected_pods.map_or_else(|| UNKNOWN.to_owned(), |count| count.to_string());
         for ((line, decided), realised) in lines.iter_mut().zip(&self.egress.addresses).zip(&self.realised) {
-            let v1::RealisedAddress { node, since, packets, why_not, .. } = realised.clone().unwrap_or_default();
+            let v1::RealisedAddress { node, since, packets, why_not, warnings, .. } =
+                realised.clone().unwrap_or_default();
             let packets = if node.is_empty() { String::new() } else { packets.to_string() };
             let node = if realised.is_none() && decided.address.is_some() { UNKNOWN.to_owned() } else { node };
             // The ledger's reason is the last cell, and counts unless the gateway has one.
             let why = line.pop().filter(|_| why_not.is_empty()).unwrap_or(why_not);
-            line.extend([node, since, packets, why, pods.clone()]);
+            let why: Vec<_> = [why].into_iter().chain(warnings).filter(|it| !it.is_empty()).collect();
+            line.extend([node, since, packets, why.join("; "), pods.clone()]);
         }
         lines
     }

@@ -124,6 +124,21 @@ fn join(found: Vec<v1::Explanation>, egress: Option<(Namespaced, v1::PodEgress)>
     items
 }
 
+/// Adds what the agents have confirmed of an Egress or of one of its IPs. The ledger only knows the assignment.
+fn add_hosting(explanation: &mut v1::Explanation, all: &[v1::RealisedAddress]) {
+    for it in all.iter().filter(|it| [&it.egress, &it.address].contains(&&explanation.name)) {
+        let v1::RealisedAddress { address, node, why_not, warnings, .. } = it;
+        let state = match (node.is_empty(), why_not.is_empty()) {
+            (false, true) => format!("Node {node} confirms that it hosts {address}"),
+            (false, false) => format!("Node {node} hosts {address}, but traffic is lost: {why_not}"),
+            (true, true) => format!("No Node hosts {address}"),
+            (true, false) => format!("No Node hosts {address}: {why_not}"),
+        };
+        let sentences = [state].into_iter().chain(warnings.iter().map(|it| format!("Warning: {it}")));
+        explanation.text.extend(sentences.map(|it| format!(". {it}")));
+    }
+}
+
 /// Asks, and prints the answer. `to` is the destination of a Pod's traffic.
 pub async fn print(
     arguments: &ClientArguments,
@@ -146,7 +161,7 @@ pub async fn print(
     } else if let Some(to) = to {
         output::remark(format_args!("--to {to} is ignored: {what:?} does not name one Pod; write NAMESPACE/POD"));
     }
-    let (header, found) = match answer {
+    let (header, mut found) = match answer {
         Ok(answer) => (answer.header, answer.items),
         // An error has no header, so the smallest read supplies one.
         Err(_) if egress.is_some() => {
@@ -154,6 +169,13 @@ pub async fn print(
         }
         Err(not_found) => return Err(not_found.into()),
     };
+    let may_be_hosted =
+        |it: &v1::Explanation| it.kind == "Egress" || (it.kind == "Address" && it.text.contains("Egress"));
+    if found.iter().any(may_be_hosted)
+        && let Some(described) = gateway::describe(arguments, &client, reading).await
+    {
+        found.iter_mut().filter(|it| may_be_hosted(it)).for_each(|it| add_hosting(it, &described.addresses));
+    }
     let (header, items) = (header.unwrap_or_default(), join(found, egress));
     reading.remark(&header);
     if !arguments.for_people() {

@@ -34,7 +34,7 @@ pub fn leader_client(arguments: &ClientArguments, client: &Client, reading: Read
 }
 
 /// `None` if the gateway is off, or if its state is unavailable.
-async fn describe(arguments: &ClientArguments, client: &Client, reading: Reading) -> Option<v1::DescribeResponse> {
+pub async fn describe(arguments: &ClientArguments, client: &Client, reading: Reading) -> Option<v1::DescribeResponse> {
     match leader_client(arguments, client, reading).describe(v1::DescribeRequest {}).await {
         Ok(description) => description.enabled.then_some(description),
         Err(ClientError::Other { code: Code::Unimplemented, .. }) => None,

@@ -46,12 +46,13 @@ pub fn text(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
         let (name, destinations) =
             (if has_destinations { path.egress.as_str() } else { "" }, path.destinations.join(", "));
         let exempt = if path.exempt.is_empty() && to.is_some() { "no" } else { &path.exempt };
-        let fields: [(&str, &str); 8] = [
+        let fields: [(&str, &str); 9] = [
             ("Destinations:", &destinations),
             ("Egress:", name),
             ("Source IP:", &path.source),
             ("Egress Node:", &path.egress_node),
             ("Source ports:", &path.source_ports),
+            ("Shared ports:", &path.shared_ports),
             ("Rule on Node:", &path.rule),
             ("Tunnel:", &path.tunnel),
             ("Exempt:", exempt),

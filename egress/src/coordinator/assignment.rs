@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
+use holdfast_api::gateway::SHARED_BLOCK;
 use holdfast_api::v1;
 use holdfast_bridge::gateway::PodSelection;
 use holdfast_statemachine::Name;
@@ -13,6 +14,7 @@ use crate::explain::Explainer;
 use crate::features::{Feature, Needs};
 use crate::messages::Turn;
 use crate::placements::Item;
+use crate::ports::SharedPorts;
 use crate::routes::{Exit, Sources};
 use crate::sessions::AddressState;
 
@@ -35,13 +37,37 @@ impl Coordinator {
     }
 
     fn update_exits(&mut self, states: &[AddressState]) {
-        let mut sources = Sources::new();
+        let (mut sources, mut previous) = (Sources::new(), std::mem::take(&mut self.shared_ports));
         for (it, state) in self.decided.addresses.iter().zip(states) {
+            let shared =
+                self.shared_ports.entry(it.address).or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
+            match state {
+                AddressState::Unplaced => shared.host = None,
+                AddressState::Taking(node) | AddressState::Carried(node) | AddressState::Impaired(node, _) => {
+                    shared.set_host(node, self.sessions.agents[node].handed_over.contains(&it.address));
+                }
+                AddressState::Waiting(..) | AddressState::Blocked(_) => {}
+            }
+            let keeps_ports = self.decided.steering.get(&it.egress).is_some_and(|it| it.keeps_ports);
+            let shared_block = if keeps_ports { 0 } else { shared.block };
             let realised = matches!(state, AddressState::Carried(_) | AddressState::Impaired(..));
-            let exit = state.node().map(|node| Exit { address: it.address, node: node.clone(), realised });
+            let exit =
+                state.node().map(|node| Exit { address: it.address, node: node.clone(), realised, shared_block });
             sources.entry(it.egress.clone()).or_default().extend(exit);
         }
         self.routes.set_sources(sources);
+    }
+
+    /// Learns from an agent's routes which shared ports an earlier leader has chosen.
+    pub(super) fn adopt_shared_ports(&mut self, routes: &[v1::PodRoute]) {
+        for route in routes {
+            let others = route.by_destination.iter().map(|it| (&it.source, &it.egress_node, it.shared_block));
+            for (source, node, block) in others.chain([(&route.source, &route.egress_node, route.shared_block)]) {
+                if let Some(address) = source.parse().ok().filter(|_| block / 2 == SHARED_BLOCK) {
+                    self.shared_ports.entry(address).or_insert_with(|| SharedPorts { block, host: Some(node.into()) });
+                }
+            }
+        }
     }
 
     fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
@@ -54,19 +80,29 @@ impl Coordinator {
             }
         }
         self.needed_features().explain(&self.decided, &self.sessions.agents, &mut states);
-        self.outputs.extend(self.states.update(&self.metrics, turn, &self.sessions, &self.decided, states));
+        self.outputs.extend(self.states.update(
+            &self.metrics,
+            turn,
+            &self.sessions,
+            &self.decided,
+            &self.traffic,
+            states,
+        ));
     }
 
     /// The pools that need more than an agent of an earlier release can do.
     pub(super) fn needed_features(&self) -> Needs {
         let routed = self.bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps));
-        routed.chain(self.decided.steered_pools().into_iter().map(|pool| (pool.clone(), Feature::Steering))).collect()
+        let steered = self.decided.steered_pools().into_iter().map(|pool| (pool.clone(), Feature::Steering));
+        let tagged = self.decided.pools.iter().filter(|it| it.message.vlan != 0);
+        routed.chain(steered).chain(tagged.map(|it| (it.name.clone(), Feature::Vlans))).collect()
     }
 
     /// `None` until every agent has reported or is lost.
     pub fn describe(&self, selected_pods: BTreeMap<Name, u32>, now: Instant) -> Option<v1::DescribeResponse> {
         let mut described = self.states.describe(&self.sessions, &self.health, now)?;
         described.selected_pods = selected_pods.into_iter().map(|(egress, pods)| (egress.to_string(), pods)).collect();
+        self.add_warnings(&mut described.sessions);
         self.bgp.describe(&mut described.sessions);
         self.needed_features().describe(&self.decided, &self.sessions.agents, &mut described.sessions);
         Some(described)
@@ -74,9 +110,9 @@ impl Coordinator {
 
     /// `None` until then too, and until the Pods are listed.
     pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>, now: Instant) -> Option<v1::PodEgress> {
-        let Coordinator { decided, routes, health, states, .. } = self;
+        let Coordinator { decided, routes, health, states, traffic, .. } = self;
         let cluster = self.cluster.as_ref().filter(|_| states.has_begun())?;
-        let explainer = Explainer { cluster, decided, routes, health, states, now };
+        let explainer = Explainer { cluster, decided, routes, health, states, traffic, now };
         Some(self.bgp.explain(explainer.pod(pod, destination), decided))
     }
 
@@ -90,7 +126,7 @@ impl Coordinator {
     ) -> Option<String> {
         let cut_off = |other: &&Name| {
             let why = self.health.why_cut_off(other, it.address, node, now)?;
-            self.routes.is_used_on(other, it.address).then(|| format!("on Node {other}, {why}"))
+            self.routes.ips_used_on(other).any(|ip| ip == it.address).then(|| format!("on Node {other}, {why}"))
         };
         let mut others = [None, Some(&**node)].into_iter().filter_map(|peer| faulty.get(&peer)).flatten();
         it.pool
@@ -98,5 +134,6 @@ impl Coordinator {
             .and_then(|pool| self.health.why_unfit(node, pool, now))
             .or_else(|| self.routes.too_old(&it.egress, None))
             .or_else(|| others.find_map(cut_off))
+            .or_else(|| Some(self.traffic.faults_of(it.address).find(|it| it.kind.is_outage())?.message.clone()))
     }
 }

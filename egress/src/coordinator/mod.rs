@@ -9,13 +9,16 @@
 //! | `streams` | accepts streams, handles heartbeats, and sends orders |
 //! | `proposals` | keeps the ledger's sessions, witnesses and exclusions current |
 //! | `assignment` | assigns IPs, and reports their state |
+//! | `warnings` | reports the faults that move no IP |
 
 mod admission;
 mod assignment;
 mod proposals;
 mod streams;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_bridge::gateway::{Cluster, Update};
@@ -33,10 +36,12 @@ use crate::messages::{Input, Output, Proposal, Rows, STALL, Turn};
 use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
 use crate::placements::Placements;
+use crate::ports::SharedPorts;
 use crate::routes::Routes;
 use crate::sessions::Sessions;
 use crate::status::AddressStates;
 use crate::topology::Topology;
+use crate::traffic::Traffic;
 use crate::watchlist::Watchlist;
 use crate::witnesses::WitnessSets;
 
@@ -88,7 +93,10 @@ pub struct Coordinator {
     bgp: Bgp,
     topology: Topology,
     routes: Routes,
+    shared_ports: BTreeMap<IpAddr, SharedPorts>,
     states: AddressStates,
+    traffic: Traffic,
+    calico_warnings: BTreeMap<Name, String>,
 
     /// Whether the IPs have to be assigned again, and the Nodes for which there may be an order.
     has_changed: bool,
@@ -141,7 +149,10 @@ impl Coordinator {
             health: Health::default(),
             topology: Topology::default(),
             routes,
+            shared_ports: BTreeMap::new(),
             states: AddressStates::default(),
+            traffic: Traffic::default(),
+            calico_warnings: BTreeMap::new(),
             has_changed: true,
             due: BTreeSet::new(),
             has_deferred_change: false,
@@ -236,6 +247,7 @@ impl Coordinator {
         if self.ledger_copy == LedgerCopy::JustRead {
             (self.ledger_copy, self.has_changed) = (LedgerCopy::Current, true);
             self.routes.follow(&self.decided);
+            self.check_calico_addresses();
             self.sessions.witnesses.forget_deleted_nodes(&self.decided);
             self.is_round_due |= self.cluster.as_ref().is_some_and(|it| self.topology.set(self.decided.topology(it)));
         }
@@ -260,6 +272,7 @@ impl Coordinator {
         self.health.retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
         self.has_changed |= self.has_deferred_change || self.health.has_faults();
         self.has_changed |= self.bgp.review(&self.decided, |node| self.health.of(node).is_some());
+        self.review_traffic(turn.now);
         self.outputs.push(Output::FailoverBlocker(self.sessions.failover_blocker(turn.now)));
         self.propose_witnesses(turn);
     }

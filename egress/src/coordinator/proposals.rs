@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_bridge::gateway::Notice;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions};
 use holdfast_statemachine::witness::WitnessSet;
@@ -59,6 +60,21 @@ impl Coordinator {
         }
         let nodes =
             exclusions::changes(&self.decided, &self.sessions.agents, &self.health, &self.needed_features(), now);
+        for (node, pools) in &nodes {
+            let before = self.decided.exclusions.get(node);
+            let mut added = pools.iter().filter(|pool| before.is_none_or(|it| !it.contains(*pool))).peekable();
+            if added.peek().is_none() {
+                continue;
+            }
+            let why = match added.find_map(|pool| self.health.why_unfit(node, pool, now)) {
+                Some(why) => format!("the Node cannot serve the pool: {why}"),
+                None if self.decided.nodes.get(node).is_some_and(|it| it.is_cordoned) => {
+                    "the Node is cordoned".to_owned()
+                }
+                None => "the Node's agent is too old for the pool".to_owned(),
+            };
+            self.outputs.push(Output::Notice(Notice::Exclusion(node.clone(), why)));
+        }
         if !nodes.is_empty() {
             self.propose_action(Rows::Exclusions, Action::PutExclusions(PutExclusions { nodes }));
         }

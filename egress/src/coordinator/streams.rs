@@ -130,6 +130,8 @@ impl Coordinator {
         }
         self.admit_egress_nodes(node, &report.routes, now);
         self.record_routes(node, &mut report);
+        self.emit_new_warnings(node, &report);
+        self.traffic.handle_report(node, &mut report);
         let has_new_health = self.record_health(node, &mut report, now);
         if self.sessions.handle_report(node, report, is_leaving, now) || has_new_health {
             self.note_change(node);
@@ -174,6 +176,10 @@ impl Coordinator {
             self.routes.note_applied(node, report.applied);
         }
         self.routes.set_old_agent(node, report.witness.is_none());
+        if report.witness.is_none() || report.health.is_some() {
+            self.routes.set_keeps_ports(node, report.health.as_ref().is_none_or(|it| it.keeps_source_ports));
+        }
+        self.adopt_shared_ports(&report.routes);
         self.routes.adopt(node, std::mem::take(&mut report.routes));
         if let Some(digests) = report.route_digests.take() {
             self.routes.note_digests(node, digests);

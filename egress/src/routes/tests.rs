@@ -17,11 +17,17 @@ fn pod_ip(number: u8) -> IpAddr {
 fn pod(node: &str, default: Option<&str>, scoped: Option<&str>) -> PodAddress {
     let cidrs = vec!["198.18.0.0/15".parse().expect("a CIDR")];
     let by_destination = scoped.map(|egress| (Some(Name::from(egress)), cidrs)).into_iter().collect();
-    PodAddress { node: node.into(), uid: "u".into(), egress: default.map(Name::from), by_destination, is_orphan: false }
+    PodAddress {
+        node: node.into(),
+        uid: "u".into(),
+        egress: default.map(Name::from),
+        by_destination,
+        ..PodAddress::default()
+    }
 }
 
 fn exit(number: u8, node: &str) -> Exit {
-    Exit { address: [192, 0, 2, number].into(), node: node.into(), realised: true }
+    Exit { address: [192, 0, 2, number].into(), node: node.into(), realised: true, shared_block: 6 }
 }
 
 fn order(routes: &mut Routes, node: &str) -> v1::NodeOrder {

@@ -52,13 +52,13 @@ fn peer() -> Value {
         "address": described(address(), "The router's IP."),
         "port": described(port(), "The router's TCP port."),
         "asn": described(asn(), "The router's AS number."),
-        "multihopTTL": described(with_default(between(1, 255), 1), "The IP TTL of the session's packets."),
+        "multihopTTL": described(with_default(between(1, 255), 1), "The IP TTL of the session's packets. For iBGP, 1 means no limit."),
         "gracefulRestartTimeSeconds": ignored(
             with_default(between(1, 3_600), RESTART_SECONDS),
             "which takes the restart time from the agent's --restart-lease",
         ),
         "keepaliveTimeSeconds": ignored(between(1, 65_535), "which derives it from the hold time"),
-        "holdTimeSeconds": ignored(between(0, 65_535), "which offers a hold time of 3 seconds"),
+        "holdTimeSeconds": described(between(0, 65_535), "The hold time to offer: 3 by default, and at least."),
         "bfd": ignored(object(&["enabled"], bfd), "which has no BFD"),
     });
     object(&["address", "asn"], properties)
@@ -92,7 +92,7 @@ pub(super) fn definition() -> Value {
     let status = json!({
         "selectedNodes": described(integer(), "Number of Nodes that nodeSelector matches."),
         "effectiveNodes": described(integer(), "Number of selected Nodes that no older policy selects."),
-        "conditions": described(conditions(), "The Accepted, Supported, Authenticated and AppliedToAll conditions."),
+        "conditions": described(conditions(), "The Accepted, Supported, Authenticated, AppliedToAll and SessionsAllowed conditions."),
     });
     // Antrea's columns come first and in its order, so that scripts find them.
     let columns = json!([

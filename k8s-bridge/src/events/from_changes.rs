@@ -53,7 +53,7 @@ struct Changes {
 }
 
 /// The Events that the changes of one entry lead to. Their UIDs are empty: the changes do not have them.
-pub fn from_changes(changes: &[Change]) -> Vec<Event> {
+pub fn from_changes(changes: &[Change], why_excluded: impl Fn(&Name) -> Option<String>) -> Vec<Event> {
     let mut all = Changes::default();
     for change in changes {
         all.add(&change.event);
@@ -68,7 +68,7 @@ pub fn from_changes(changes: &[Change]) -> Vec<Event> {
     }
     for (name, egress) in all.egresses {
         if !egress.gone {
-            of_egress(&Key::cluster(Kind::Egress, name), egress, &mut events);
+            of_egress(&Key::cluster(Kind::Egress, name), egress, &why_excluded, &mut events);
         }
     }
     events
@@ -229,7 +229,12 @@ fn block((pool, first, from): &Held, (_, last, to): &Held) -> String {
     format!("{range} from {pool} for ordinals {from}-{to}")
 }
 
-fn of_egress(about: &Key, egress: EgressChanges, events: &mut Vec<Event>) {
+fn of_egress(
+    about: &Key,
+    egress: EgressChanges,
+    why_excluded: impl Fn(&Name) -> Option<String>,
+    events: &mut Vec<Event>,
+) {
     let EgressChanges { granted, mut moved, released, waits: waiting, .. } = egress;
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));
     for address in released {
@@ -244,16 +249,15 @@ fn of_egress(about: &Key, egress: EgressChanges, events: &mut Vec<Event>) {
         }
     }
     for (address, (from, to, why)) in moved {
+        let detail = from.as_ref().filter(|_| why == MoveReason::NodeExcluded).and_then(&why_excluded);
+        let why = detail.as_deref().unwrap_or(text(why));
         match (from, to) {
             (Some(from), Some(to)) => {
-                add(EventReason::Moved, format!("{address} moved from Node {from} to Node {to}: {}", text(why)));
+                add(EventReason::Moved, format!("{address} moved from Node {from} to Node {to}: {why}"));
             }
             (None, Some(to)) => add(EventReason::Placed, format!("{address} assigned to Node {to}")),
             (Some(from), None) => {
-                add(
-                    EventReason::Unplaced,
-                    format!("{address} removed from Node {from} and is now unassigned: {}", text(why)),
-                );
+                add(EventReason::Unplaced, format!("{address} removed from Node {from} and is now unassigned: {why}"));
             }
             (None, None) => {}
         }
@@ -295,7 +299,7 @@ mod tests {
 
     fn lines(events: Vec<Event>) -> Vec<String> {
         let line = |event: super::Event| format!("{} {}: {}", event.about, event.reason, event.note);
-        from_changes(&changes(events)).into_iter().map(line).collect()
+        from_changes(&changes(events), |_| None).into_iter().map(line).collect()
     }
 
     fn pool(name: &str) -> PoolId {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::Name;
+use tokio::sync::mpsc::Receiver;
 
 use super::Event;
 use super::feedback::Feedback;
@@ -91,6 +92,19 @@ impl NodeProblems {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Emits an Event for each warning of the Egress gateway about a Node.
+pub(crate) async fn record_warnings(
+    mut warnings: Receiver<(Name, String)>,
+    objects: Arc<Objects>,
+    feedback: Arc<Feedback>,
+) {
+    while let Some((node, note)) = warnings.recv().await {
+        let key = Key::cluster(Kind::Node, node);
+        let uid = objects.cache.uid(&key).unwrap_or_default();
+        feedback.recorder.record(Event::new(key, uid, EventReason::NodeMisconfigured, note));
     }
 }
 

@@ -35,6 +35,8 @@ pub struct ClusterNode {
     pub leaving: bool,
     /// Whether it is cordoned: `spec.unschedulable`.
     pub cordoned: bool,
+    /// The addresses that Calico takes for the Node's own, other than `addresses`.
+    pub calico_addresses: Vec<IpAddr>,
 }
 
 /// What a [`Cluster`] is made of. Most versions of a Node change nothing here.
@@ -51,12 +53,15 @@ impl ClusterParts {
     pub fn put_node(&mut self, node: &Node) {
         let of_kind = |kind: &'static str| node.status.addresses.iter().filter(move |it| &*it.kind == kind);
         let listed = of_kind("InternalIP").chain(of_kind("ExternalIP"));
-        let addresses = listed.filter_map(|it| address::parse(&it.address).ok()).collect();
+        let addresses: Vec<_> = listed.filter_map(|it| address::parse(&it.address).ok()).collect();
         let mut conditions = node.status.conditions.iter();
         let shuts_down = conditions.any(|it| &*it.kind == "Ready" && it.message.contains(SHUTTING_DOWN));
         let networks: Vec<IpNet> = node.spec.pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
         let cordoned = node.spec.unschedulable;
-        let now = (ClusterNode { addresses, leaving: cordoned || shuts_down, cordoned }, networks);
+        let detected = Node::CALICO_ADDRESSES.iter().filter_map(|key| node.metadata.annotations.get(*key));
+        let detected = detected.filter_map(|cidr| address::parse(cidr.split('/').next()?).ok());
+        let calico_addresses = detected.filter(|it| !addresses.contains(it)).collect();
+        let now = (ClusterNode { addresses, leaving: cordoned || shuts_down, cordoned, calico_addresses }, networks);
         self.has_changed |= self.nodes.get(&node.metadata.name) != Some(&now);
         self.nodes.insert(node.metadata.name.clone(), now);
     }

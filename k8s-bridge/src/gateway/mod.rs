@@ -54,7 +54,7 @@ pub use selection::{PodAddress, RunningPod, Selection};
 pub use speaker_config::{BgpPeer, Password, SpeakerConfig};
 pub(crate) use tracker::Tracker;
 pub(crate) use view::Source;
-pub use view::{GatewayView, Update};
+pub use view::{GatewayView, Notice, Update};
 
 pub use crate::objects::steering::{Balance, Steering};
-pub use crate::status::{Realisation, Realised};
+pub use crate::status::{Realisation, Realised, TrafficFault};

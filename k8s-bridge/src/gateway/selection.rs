@@ -26,6 +26,8 @@ pub struct PodAddress {
     pub by_destination: ByDestination,
     /// Whether the Pod was deleted before this leader could read its labels. Then its Egresses are unknown.
     pub is_orphan: bool,
+    /// Its Namespace and its name, if the API server has shown it.
+    pub name: Option<(Name, Name)>,
 }
 
 /// A Pod that has a Node and a network of its own.
@@ -226,6 +228,7 @@ impl Selection {
             egress,
             by_destination,
             is_orphan: false,
+            name: Some((pod.namespace.clone(), pod.name.clone())),
         })
     }
 

@@ -35,6 +35,8 @@ pub struct BgpPeer {
     pub asn: u32,
     /// The IP TTL of the session's packets.
     pub ttl: u32,
+    /// The hold time that the speaker offers.
+    pub hold_seconds: u32,
     /// The TCP MD5 key, if the Secret has one.
     pub password: Option<Password>,
 }

@@ -28,6 +28,21 @@ pub struct Update {
     pub awaited: Vec<(Name, bool)>,
 }
 
+/// A fact about Nodes that the bridge shows in Events and conditions.
+#[derive(Clone, Debug)]
+pub enum Notice {
+    /// A Node is about to lose the IPs of some pools, for this reason.
+    Exclusion(Name, String),
+    /// A Node has a new warning.
+    Warning(Name, String),
+    /// By BGPPolicy, the Nodes whose speaker leaves a router to another daemon.
+    BgpConflicts(BgpConflicts),
+}
+
+pub(super) type BgpConflicts = BTreeMap<Name, BTreeSet<Name>>;
+/// The most warnings that wait to become Events.
+const WARNINGS_MAX: usize = 64;
+
 /// The latest term in which the gateway has published, and what was realised of each Egress then.
 pub(super) type Published = Option<(u64, BTreeMap<Name, Realisations>)>;
 
@@ -37,6 +52,7 @@ pub struct GatewayView {
     subscription: Mutex<Subscription>,
     subscribed: watch::Sender<()>,
     published: watch::Sender<Published>,
+    pub(super) bgp_conflicts: watch::Sender<BgpConflicts>,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +67,8 @@ struct Subscription {
     /// The BGP configuration that this source has for each Node, and the Nodes for which it is new.
     speakers: BTreeMap<Name, SpeakerConfig>,
     changed_speakers: BTreeSet<Name>,
+    exclusion_reasons: BTreeMap<Name, String>,
+    warnings: Option<mpsc::Sender<(Name, String)>>,
 }
 
 impl GatewayView {
@@ -77,6 +95,31 @@ impl GatewayView {
                 *published = Some((term, by_egress));
             }
         });
+    }
+
+    /// Passes a notice to the bridge.
+    pub fn notify(&self, notice: Notice) {
+        match notice {
+            Notice::Exclusion(node, why) => drop(self.subscription().exclusion_reasons.insert(node, why)),
+            Notice::Warning(node, text) => {
+                drop(self.subscription().warnings.as_ref().map(|it| it.try_send((node, text))));
+            }
+            Notice::BgpConflicts(all) => {
+                self.bgp_conflicts.send_if_modified(|it| std::mem::replace(it, all) != *it);
+            }
+        }
+    }
+
+    /// Why a Node was last excluded from a pool.
+    pub(crate) fn exclusion_reason(&self, node: &Name) -> Option<String> {
+        self.subscription().exclusion_reasons.get(node).cloned()
+    }
+
+    /// Receives the warnings about Nodes, in the place of an earlier receiver.
+    pub(crate) fn subscribe_to_warnings(&self) -> mpsc::Receiver<(Name, String)> {
+        let (sender, receiver) = mpsc::channel(WARNINGS_MAX);
+        self.subscription().warnings = Some(sender);
+        receiver
     }
 
     /// Whether this leader session's watch shows a hostNetwork Pod with this UID and without a `deletionTimestamp`,
@@ -183,6 +226,7 @@ impl Drop for Source {
         subscription.source += 1;
         subscription.queries = PodQueries::default();
         subscription.speakers.clear();
+        subscription.exclusion_reasons.clear();
         subscription.has_whole = false;
     }
 }

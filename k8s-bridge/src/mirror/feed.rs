@@ -10,6 +10,7 @@ use tracing::warn;
 use super::affected::{Affected, Reasons, attached_pod};
 use crate::events::feedback::Feedback;
 use crate::events::{Event, from_changes};
+use crate::gateway::GatewayView;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::objects::Kind;
@@ -32,6 +33,7 @@ pub struct Feed<L> {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
     feedback: Arc<Feedback>,
+    gateway: Option<Arc<GatewayView>>,
     /// The changes read so far of an entry that may have more.
     entry: Vec<Change>,
     /// Objects whose conditions may give another reason, and when they are queued.
@@ -48,7 +50,12 @@ impl<L: Ledger> Feed<L> {
         feedback: Arc<Feedback>,
     ) -> Feed<L> {
         let (entry, reasons) = (Vec::new(), Reasons::default());
-        Feed { ledger, objects, queues, feedback, entry, reasons, reasons_at: None }
+        Feed { ledger, objects, queues, feedback, gateway: None, entry, reasons, reasons_at: None }
+    }
+
+    /// Lets Events say why a Node cannot serve a pool.
+    pub fn with_gateway(self, gateway: Option<Arc<GatewayView>>) -> Feed<L> {
+        Feed { gateway, ..self }
     }
 
     /// Follows until the future is dropped.
@@ -171,7 +178,9 @@ impl<L: Ledger> Feed<L> {
     }
 
     fn record_entry(&mut self) {
-        for event in from_changes(&std::mem::take(&mut self.entry)) {
+        for event in
+            from_changes(&std::mem::take(&mut self.entry), |node| self.gateway.as_ref()?.exclusion_reason(node))
+        {
             let uid = self.uid(&event.about);
             self.feedback.recorder.record(Event { uid, ..event });
         }

@@ -20,6 +20,11 @@ pub struct Node {
     pub status: NodeStatus,
 }
 
+impl Node {
+    /// The annotations with the addresses that Calico has detected for the Node.
+    pub(crate) const CALICO_ADDRESSES: [&str; 2] = ["projectcalico.org/IPv4Address", "projectcalico.org/IPv6Address"];
+}
+
 /// `spec` of a Node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct NodeSpec {

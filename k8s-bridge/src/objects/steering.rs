@@ -1,4 +1,4 @@
-//! An Egress's steering annotations: the destination CIDRs that it applies to, and how Pods are balanced over its IPs.
+//! An Egress's steering annotations: its destination CIDRs, how Pods are balanced over its IPs, and their source ports.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,6 +19,9 @@ pub struct Steering {
     pub excluded: BTreeSet<IpNet>,
     /// `holdfast.dev/balance`.
     pub balance: Balance,
+    /// Whether `holdfast.dev/source-ports` is `keep`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_ports: bool,
 }
 
 /// Which of an Egress's IPs of one family a Pod uses.
@@ -37,7 +40,7 @@ pub enum Balance {
 impl Steering {
     /// Whether the annotations change nothing.
     pub fn is_default(&self) -> bool {
-        !self.is_scoped() && self.balance == Balance::First
+        !self.is_scoped() && self.balance == Balance::First && !self.keeps_ports
     }
 
     /// Whether it names or excludes destinations.

@@ -72,7 +72,7 @@ impl<L: Ledger> LeaderSession<L> {
         // Dropping a set ends every task in it.
         let mut tasks = JoinSet::new();
         tasks.spawn(events::write(events, session.objects.clone(), report.clone()));
-        tasks.spawn(session.feed().run());
+        tasks.spawn(session.feed().with_gateway(options.gateway.clone()).run());
         tasks.spawn(session.services().run());
         LeaderSession::prove(&mut tasks, &reconciler);
         let source = options.gateway.clone().map(Source::new);
@@ -185,6 +185,8 @@ impl<L: Ledger> LeaderSession<L> {
     ) -> (Arc<Findings>, mpsc::UnboundedSender<WatchEvent>) {
         let findings = Arc::new(Findings::new(self.objects.clone(), self.queues.clone()));
         tasks.spawn(findings.clone().follow(source.view.clone(), self.ledger.term()));
+        let warnings = source.view.subscribe_to_warnings();
+        tasks.spawn(events::node_problems::record_warnings(warnings, self.objects.clone(), self.feedback.clone()));
         let (sender, sightings) = mpsc::unbounded_channel();
         let mut tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
         tasks.spawn(BgpController::new(source).run(self.objects.client.clone(), tracker.share_nodes()));

@@ -117,12 +117,13 @@ fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Expor
     // With revision 0 the seconds are those of the object's own timestamp, else those of its first entry.
     metadata.creation_timestamp = (row.created.revision == 0).then(|| time_of(row.created.seconds));
     let rest = ledger.tables().egress_rest(name);
-    let Steering { destinations, excluded, balance } = OpaqueFields::from_text(&rest).steering;
+    let Steering { destinations, excluded, balance, keeps_ports } = OpaqueFields::from_text(&rest).steering;
     for (key, cidrs) in [(annotations::DESTINATIONS, destinations), (annotations::EXCLUDED_DESTINATIONS, excluded)] {
         let cidrs: Vec<String> = cidrs.iter().map(ToString::to_string).collect();
         metadata.annotations.extend((!cidrs.is_empty()).then(|| (key, cidrs.join(","))));
     }
     metadata.annotations.extend((balance != Balance::First).then(|| (annotations::BALANCE, balance.to_string())));
+    metadata.annotations.extend(keeps_ports.then(|| (annotations::SOURCE_PORTS, "keep".to_owned())));
     let spec = egress_spec(row, &rest);
     let mut status = egress_status(ledger, row, cluster);
     // Where agents realise Egresses, `True` means that they have done so, and no row says that.

@@ -47,7 +47,7 @@ pub use listed_address::{ListedAddress, ListedPod, listed_items};
 pub use pool::{
     external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed, pool_entries,
 };
-pub use realised::{Realisation, Realisations, Realised, realised_status};
+pub use realised::{Realisation, Realisations, Realised, TrafficFault, realised_status};
 pub use reservation::{
     ReservationStatus, ReservedBlock, RetainedOrdinals, ShownRevision, Times, cut_message, reservation_status,
     shows_reservation,

@@ -1,6 +1,6 @@
 //! Builds an Egress's `status` from the agents' reports: the Nodes that actually host its IPs, not the assigned ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::row::EgressRow;
@@ -10,6 +10,9 @@ use super::egress::{allocated, counted, unallocated, unplaced};
 use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
 use crate::diagnostics::reasons::{ConditionReason, ConditionType};
 
+/// The most faults that a condition names.
+const FAULTS_MAX: usize = 3;
+
 /// What is realised of one address of an Egress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Realisation {
@@ -17,6 +20,54 @@ pub struct Realisation {
     pub since: Millis,
     /// What is so.
     pub state: Realised,
+    /// The faults that the agents have measured, the worst first.
+    pub faults: Vec<(TrafficFault, String)>,
+    /// For an address without a Node: why the agents of its pool's Nodes have withdrawn.
+    pub withdrawals: Vec<String>,
+}
+
+/// Why new connections of an Egress fail, the worst first. [`ConditionReason`] describes each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
+pub enum TrafficFault {
+    NoRules,
+    Dropped,
+    Misdirected,
+    PortsExhausted,
+    AgentMissing,
+    Filtered,
+    Unanswered,
+}
+
+impl TrafficFault {
+    /// Every variant.
+    pub const ALL: [TrafficFault; 7] = [
+        Self::NoRules,
+        Self::Dropped,
+        Self::Misdirected,
+        Self::PortsExhausted,
+        Self::AgentMissing,
+        Self::Filtered,
+        Self::Unanswered,
+    ];
+
+    /// Whether the path is certainly broken. The others may be due to one Pod, a network policy or a server.
+    pub fn is_outage(self) -> bool {
+        self <= Self::Misdirected
+    }
+
+    /// The reason of the condition `TrafficPasses`.
+    pub fn reason(self) -> ConditionReason {
+        match self {
+            Self::NoRules => ConditionReason::NO_RULES,
+            Self::Dropped => ConditionReason::DROPPED,
+            Self::Misdirected => ConditionReason::MISDIRECTED,
+            Self::PortsExhausted => ConditionReason::PORTS_EXHAUSTED,
+            Self::AgentMissing => ConditionReason::AGENT_MISSING,
+            Self::Filtered => ConditionReason::FILTERED,
+            Self::Unanswered => ConditionReason::UNANSWERED,
+        }
+    }
 }
 
 /// Which Node hosts an address, or why none does. The texts are whole clauses.
@@ -63,7 +114,10 @@ pub fn realised_status(
             _ if is_static || ledger.tables().placements().contains_key(&ip) => {
                 why.push(format!("{ip} is not hosted yet: no agent has confirmed it"));
             }
-            _ => why.push(unplaced(ledger, ip)),
+            _ => {
+                let withdrawals = realised.get(&ip).map_or(&[][..], |it| &it.withdrawals);
+                why.push([&[unplaced(ledger, ip)], withdrawals].concat().join("; "));
+            }
         }
         shown.push(EgressAddress { ip, node });
     }
@@ -80,11 +134,18 @@ pub fn realised_status(
         Condition::new(ConditionType::IPAssigned, false, at, ConditionReason::ASSIGNMENT_ERROR, message)
     };
     let (egress_node, egress_ip) = carried.first().map(|it| (it.node.clone(), it.ip.to_string())).unwrap_or_default();
+    let allocated = (!is_static).then(|| allocated(ledger, row));
     EgressStatus {
         egress_node,
         egress_ip,
         egress_ips: shown,
-        conditions: if is_static { vec![assigned] } else { vec![allocated(ledger, row), assigned] },
+        conditions: allocated.into_iter().chain([assigned]).chain(traffic_condition(realised, at)).collect(),
         holdfast: Holdfast { cluster: cluster.into(), index: row.stamp.index, term: Some(term) },
     }
+}
+
+fn traffic_condition(realised: &Realisations, at: Millis) -> Option<Condition> {
+    let faults: BTreeSet<_> = realised.values().flat_map(|it| &it.faults).collect();
+    let messages: Vec<&str> = faults.iter().take(FAULTS_MAX).map(|(_, message)| message.as_str()).collect();
+    Some(Condition::new(ConditionType::TrafficPasses, false, at, faults.first()?.0.reason(), messages.join("; ")))
 }

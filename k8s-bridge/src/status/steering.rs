@@ -10,9 +10,13 @@ use crate::objects::opaque_fields::OpaqueFields;
 pub fn steered(rest: &str, has_gateway: bool, at: Millis) -> Option<Condition> {
     let steering = Some(OpaqueFields::from_text(rest).steering).filter(|it| !it.is_default())?;
     let (reason, message) = if has_gateway {
-        (ConditionReason::IN_FORCE, format!("applies to {}; balance={}", steering.scope(), steering.balance))
+        let ports = if steering.keeps_ports { "; source-ports=keep" } else { "" };
+        (ConditionReason::IN_FORCE, format!("applies to {}; balance={}{ports}", steering.scope(), steering.balance))
     } else {
-        (ConditionReason::NO_GATEWAY, "destinations and balance have no effect without the Egress gateway".to_owned())
+        (
+            ConditionReason::NO_GATEWAY,
+            "destinations, balance and source-ports have no effect without the Egress gateway".to_owned(),
+        )
     };
     Some(Condition::new(ConditionType::Steered, has_gateway, at, reason, message))
 }

@@ -61,6 +61,8 @@ pub const DESTINATIONS: &str = "holdfast.dev/destinations";
 pub const EXCLUDED_DESTINATIONS: &str = "holdfast.dev/excluded-destinations";
 /// Which of an Egress's IPs a Pod uses.
 pub const BALANCE: &str = "holdfast.dev/balance";
+/// Whether the Pods of an Egress keep their source ports.
+pub const SOURCE_PORTS: &str = "holdfast.dev/source-ports";
 /// Lets a pool be deleted that is in use. Only the policies of `deploy/policies` read it.
 pub const DELETE_IN_USE: &str = "holdfast.dev/delete-in-use";
 /// The pools that StatefulSets of a Namespace may name. Only the policies of `deploy/policies` read it.
@@ -96,7 +98,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every annotation that is read, where it counts, and the same in words. Fixed addresses count on Pods only for
 /// Antrea's agents, so that nobody is warned of them in mode `antrea`.
-const READ: [(&str, &[Site], &str); 20] = [
+const READ: [(&str, &[Site], &str); 21] = [
     (
         POOLS,
         &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
@@ -119,6 +121,7 @@ const READ: [(&str, &[Site], &str); 20] = [
     (DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
     (EXCLUDED_DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
     (BALANCE, &[Site::Object(Kind::Egress)], "Egresses"),
+    (SOURCE_PORTS, &[Site::Object(Kind::Egress)], "Egresses"),
     (DELETE_IN_USE, POOL_KINDS, "IPPools and ExternalIPPools"),
     (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
 ];

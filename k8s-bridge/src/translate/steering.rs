@@ -1,4 +1,4 @@
-//! Reads an Egress's annotations for destinations and balance.
+//! Reads an Egress's annotations for destinations, balance and source ports.
 //!
 //! None of them has a safe fallback, and combining one new list with the previous value of the other could select the
 //! wrong traffic. So one invalid value rejects the whole Egress, and its last accepted version stays in effect.
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_statemachine::{Name, address};
 use ipnet::IpNet;
 
-use super::annotations::{self, BALANCE, DESTINATIONS, DESTINATIONS_MAX, EXCLUDED_DESTINATIONS, Fault};
+use super::annotations::{self, BALANCE, DESTINATIONS, DESTINATIONS_MAX, EXCLUDED_DESTINATIONS, Fault, SOURCE_PORTS};
 use super::validation::Diagnostics;
 use crate::diagnostics::reasons::EventReason;
 use crate::objects::steering::{Balance, Steering};
@@ -19,6 +19,7 @@ pub(super) fn steering(all: &BTreeMap<Name, Name>, diagnostics: &mut Diagnostics
         destinations: diagnostics.annotation("metadata", all, DESTINATIONS, destinations, None).unwrap_or_default(),
         excluded: diagnostics.annotation("metadata", all, EXCLUDED_DESTINATIONS, cidrs, None).unwrap_or_default(),
         balance: diagnostics.annotation("metadata", all, BALANCE, balance, None).unwrap_or_default(),
+        keeps_ports: diagnostics.annotation("metadata", all, SOURCE_PORTS, parse_keep, None).unwrap_or_default(),
     };
     let excluded = |named: &IpNet| Some((*named, *steering.excluded.iter().find(|it| it.contains(named))?));
     if let Some((named, excluded)) = steering.destinations.iter().find_map(excluded) {
@@ -59,5 +60,13 @@ fn balance(value: &str) -> Result<Balance, Fault> {
         "spread" => Ok(Balance::Spread),
         "zone" => Ok(Balance::Zone),
         _ => Err(Fault::new(value, "first, spread or zone")),
+    }
+}
+
+fn parse_keep(value: &str) -> Result<bool, Fault> {
+    match value {
+        "block" => Ok(false),
+        "keep" => Ok(true),
+        _ => Err(Fault::new(value, "block or keep")),
     }
 }

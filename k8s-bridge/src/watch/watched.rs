@@ -178,7 +178,8 @@ fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
     if kind != Kind::Node && kind != Kind::Namespace {
         metadata.labels.clear();
     }
-    metadata.annotations.retain(|key, _| annotations::is_read(key) || [NETWORKS, NETWORK_STATUS].contains(&&**key));
+    let foreign = if kind == Kind::Node { objects::Node::CALICO_ADDRESSES } else { [NETWORKS, NETWORK_STATUS] };
+    metadata.annotations.retain(|key, _| annotations::is_read(key) || foreign.contains(&&**key));
     if metadata.annotations.is_empty() {
         // Unlike `retain`, this frees the map's last node.
         metadata.annotations.clear();

@@ -3,7 +3,8 @@
 use std::io;
 
 use netgauze_bgp_pkt::notification::{
-    BgpNotificationMessage, FiniteStateMachineError, HoldTimerExpiredError, MessageHeaderError, OpenMessageError,
+    BgpNotificationMessage, CeaseError, FiniteStateMachineError, HoldTimerExpiredError, MessageHeaderError,
+    OpenMessageError,
 };
 use netgauze_bgp_pkt::wire::deserializer::BgpMessageParsingError;
 
@@ -26,9 +27,16 @@ pub enum Error {
     Notified(String),
     #[error("the router has ASN {found}, but the BGPPolicy says {expected}")]
     PeerAsn { found: u32, expected: u32 },
-    #[error("the router's hold time is 0, so it would never drop a failed Node's routes: set it to 3 s or more")]
-    NoHoldTime,
-    #[error("the router refuses the speaker's hold time of 3 s: lower the router's minimum hold time")]
+    #[error("no route to the router with a TTL of {ttl}: if it is further away, raise the peer's multihopTTL")]
+    Unreachable { ttl: u8 },
+    #[error(
+        "another BGP daemon on this Node peers with this router, or did so in the last 2 minutes, and a second session \
+         would replace its own: advertise through that daemon with --egress-route-link"
+    )]
+    OtherDaemon,
+    #[error("the router's hold time is {0} s, but must be 3 s or more, so that it drops a failed Node's routes")]
+    HoldTime(u16),
+    #[error("the router refuses the hold time: lower the router's minimum hold time, or raise holdTimeSeconds")]
     HoldTimeRefused,
     #[error("the router has not enabled {0} unicast for this session")]
     Family(&'static str),
@@ -50,7 +58,8 @@ impl Error {
                 Notification::HoldTimerExpiredError(HoldTimerExpiredError::Unspecific { sub_code: 0, value })
             }
             Error::PeerAsn { .. } => Notification::OpenMessageError(OpenMessageError::BadPeerAs { value }),
-            Error::NoHoldTime => Notification::OpenMessageError(OpenMessageError::UnacceptableHoldTime { value }),
+            Error::OtherDaemon => Notification::CeaseError(CeaseError::ConnectionCollisionResolution { value }),
+            Error::HoldTime(_) => Notification::OpenMessageError(OpenMessageError::UnacceptableHoldTime { value }),
             Error::Family(_) => Notification::OpenMessageError(OpenMessageError::UnsupportedCapability { value }),
             Error::Length(length) => {
                 let value = length.to_be_bytes().into();
@@ -61,6 +70,7 @@ impl Error {
             Error::Invalid { .. }
             | Error::Md5(_)
             | Error::NoAnswer
+            | Error::Unreachable { .. }
             | Error::Io(_)
             | Error::Closed
             | Error::HoldTimeRefused

@@ -25,11 +25,8 @@ use netgauze_parse_utils::reader::SliceReader;
 use netgauze_parse_utils::traits::ParseFromWithOneInput;
 
 use super::error::Error;
-use super::peering::Peering;
+use super::peering::{HOLD_SECONDS_MIN, Peering};
 
-/// The least that BGP allows, so it is also what every session negotiates.
-const HOLD_SECONDS: u16 = 3;
-pub const HOLD_TIME: Duration = Duration::from_secs(HOLD_SECONDS as u64);
 /// The field has 12 bits.
 const RESTART_SECONDS_MAX: u16 = 4095;
 /// Stands for a 4-byte ASN where only 2 bytes fit (RFC 6793).
@@ -105,14 +102,16 @@ pub fn open(peering: &Peering, has_restarted: bool, restart_time: Duration) -> B
         BgpCapability::GracefulRestartCapability(graceful_restart),
     ]);
     let asn = u16::try_from(peering.local_asn).unwrap_or(AS_TRANS);
-    BgpMessage::Open(BgpOpenMessage::new(asn, HOLD_SECONDS, peering.router_id, [capabilities]))
+    BgpMessage::Open(BgpOpenMessage::new(asn, peering.hold_seconds, peering.router_id, [capabilities]))
 }
 
 /// What a router's OPEN offers.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct Capabilities {
     pub four_octet_as: bool,
     pub graceful_restart: bool,
+    /// For how long it forwards through a restart of its own. It is zero for a mere helper.
+    pub restart_time: Duration,
 }
 
 /// Checks a router's OPEN.
@@ -120,14 +119,19 @@ pub fn accept(peering: &Peering, open: &BgpOpenMessage) -> Result<Capabilities, 
     if open.my_asn4() != peering.asn {
         return Err(Error::PeerAsn { found: open.my_asn4(), expected: peering.asn });
     }
-    if open.hold_time() == 0 {
-        return Err(Error::NoHoldTime);
+    if open.hold_time() < HOLD_SECONDS_MIN {
+        return Err(Error::HoldTime(open.hold_time()));
     }
-    let (mut offered, mut families) = (Capabilities { four_octet_as: false, graceful_restart: false }, Vec::new());
+    let (mut offered, mut families) = (Capabilities::default(), Vec::new());
     for capability in open.capabilities() {
         match capability {
             BgpCapability::FourOctetAs(_) => offered.four_octet_as = true,
-            BgpCapability::GracefulRestartCapability(_) => offered.graceful_restart = true,
+            BgpCapability::GracefulRestartCapability(restart) => {
+                offered.graceful_restart = true;
+                if restart.address_families().iter().any(|it| it.address_type() == family(peering)) {
+                    offered.restart_time = Duration::from_secs(restart.time().into());
+                }
+            }
             BgpCapability::MultiProtocolExtensions(it) => families.push(it.address_type()),
             _ => {}
         }

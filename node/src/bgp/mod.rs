@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `error` | says why a session has ended |
 //! | `peering` | validates the configuration of one session |
+//! | `other_daemon` | finds the sessions of the Node's own daemon |
 //! | `socket` | connects, with TCP MD5 |
 //! | `messages` | builds and reads messages |
 //! | `session` | runs one TCP connection |
@@ -15,7 +16,7 @@
 //!
 //! With graceful restart (RFC 4724), a router keeps the routes of a closed connection for the restart time of its OPEN.
 //! It cannot tell an upgrade from a crash, because the kernel closes the connection either way. So the usual restart
-//! time is as short as the hold time, and only a planned restart opens one last session with a longer one.
+//! time is as short as the default hold time, and only a planned restart opens one last session with a longer one.
 //!
 //! | the agent | the router drops its routes |
 //! |---|---|
@@ -26,6 +27,7 @@
 
 mod error;
 mod messages;
+mod other_daemon;
 mod peer;
 mod peering;
 mod session;
@@ -35,4 +37,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+pub use other_daemon::{PORT, has_listener};
+pub use socket::SOCKET_PRIORITY;
 pub use speaker::Speaker;

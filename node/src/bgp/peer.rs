@@ -1,5 +1,7 @@
 //! One BGP peer: reconnects with backoff, and on shutdown either withdraws the routes or begins a graceful restart.
 
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,23 +10,28 @@ use holdfast_api::v1::bgp_config::Peer;
 use holdfast_api::v1::{BgpConfig, BgpPeerStatus};
 use netgauze_bgp_pkt::notification::{BgpNotificationMessage, CeaseError};
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::error::Error;
-use super::messages::{self, HOLD_TIME};
-use super::peering::Peering;
+use super::peering::{HOLD_SECONDS_MIN, Peering};
 use super::session::{BgpSession, Routes};
 use super::status::{PeerKey, State, Statuses};
+use super::{messages, other_daemon};
 
 /// The restart time of all sessions but the last, so a crash leaves routes no longer than a power cut does.
-const RESTART_TIME: Duration = HOLD_TIME;
+const RESTART_TIME: Duration = Duration::from_secs(HOLD_SECONDS_MIN as u64);
 /// A router refuses connections for a moment after a session has ended.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// How long the last session stays up. BGP acknowledges nothing, and a router that sees the close before it has
 /// processed the End-of-RIB drops the routes.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// How long the session of another daemon counts after it was last seen. That covers the daemon's graceful restart.
+const OTHER_DAEMON_TIMEOUT: Duration = Duration::from_mins(2);
+const OTHER_DAEMON_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the speaker's callers have asked for.
 #[derive(Default)]
@@ -33,6 +40,8 @@ pub struct Desired {
     /// `None` until the agent knows its IPs.
     pub routes: Option<Arc<Routes>>,
     pub stop: Option<Stop>,
+    /// The routers to which another daemon tries to connect.
+    pub contested: BTreeSet<IpAddr>,
 }
 
 #[derive(Clone, Copy)]
@@ -85,7 +94,9 @@ impl Task {
         self.report(State::Idle, "the agent does not know its egress IPs yet");
         drop(desired.wait_for(|it| it.routes.is_some() || !it.has(&self.config, &self.peer)).await);
         let (mut backoff, mut has_restarted, mut last_error) = (BACKOFF_MIN, true, String::new());
+        let mut router_restart_end = Instant::now();
         loop {
+            self.wait_for_other_daemon(peering, desired).await;
             let open = messages::open(peering, has_restarted, RESTART_TIME);
             // Each change costs a pass of the data plane and a report, so a peer that keeps failing stays `Idle`.
             let progress = |state: State| {
@@ -101,16 +112,27 @@ impl Task {
             let (error, failed) = match attempt {
                 Ok(mut session) => {
                     info!(peer = %peering.address, "the BGP session is established");
-                    self.report(State::Established, "");
+                    let lacks_restart_helper = !session.offered.graceful_restart;
+                    self.set_status(&BgpPeerStatus {
+                        lacks_restart_helper,
+                        ..self.build_status(State::Established, "")
+                    });
                     let began = Instant::now();
-                    let Some(error) = self.serve(&mut session, desired).await else {
+                    let Some(error) = self.serve(peering, &mut session, desired).await else {
                         return end(peering, session, desired).await;
                     };
+                    // RFC 4724: only a connection that the router ends without a NOTIFICATION begins its restart.
+                    let is_restart = match &error {
+                        Error::Io(it) => matches!(it.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),
+                        other => matches!(other, Error::Closed),
+                    };
+                    router_restart_end =
+                        Instant::now() + if is_restart { session.offered.restart_time } else { Duration::ZERO };
                     has_restarted = false;
                     last_error.clear();
                     // A router that ends each session at once, as for a prefix limit, must not cause a tight reconnect
                     // loop.
-                    if began.elapsed() > HOLD_TIME {
+                    if began.elapsed() > RESTART_TIME {
                         backoff = BACKOFF_MIN;
                     }
                     (error, Some(session))
@@ -122,7 +144,8 @@ impl Task {
                 warn!(peer = %peering.address, %error, "the BGP session is down");
                 last_error = text;
             }
-            self.report(State::Idle, &last_error);
+            let is_router_restarting = Instant::now() < router_restart_end;
+            self.set_status(&BgpPeerStatus { is_router_restarting, ..self.build_status(State::Idle, &last_error) });
             if let Some(session) = failed {
                 session.close(error.notification()).await;
             }
@@ -132,11 +155,37 @@ impl Task {
         }
     }
 
+    /// Returns once no other daemon of this Node peers with the router, or the peer is unwanted.
+    async fn wait_for_other_daemon(&self, peering: &Peering, desired: &mut watch::Receiver<Desired>) {
+        let (router, mut last_seen) = (peering.address, None::<Instant>);
+        loop {
+            let is_contested = desired.borrow().contested.contains(&router.ip());
+            if is_contested || spawn_blocking(move || other_daemon::has_session(router)).await.unwrap_or(true) {
+                last_seen = Some(Instant::now());
+            } else if last_seen.is_none_or(|at| at.elapsed() > OTHER_DAEMON_TIMEOUT) {
+                return;
+            }
+            let idle = self.build_status(State::Idle, &Error::OtherDaemon.to_string());
+            self.set_status(&BgpPeerStatus { has_other_daemon: true, ..idle });
+            if timeout(OTHER_DAEMON_INTERVAL, self.unwanted(desired)).await.is_ok() {
+                return;
+            }
+        }
+    }
+
     /// Announces the routes as they change. Returns the session's error, or `None` once the peer is unwanted.
-    async fn serve(&self, session: &mut BgpSession<'_>, desired: &mut watch::Receiver<Desired>) -> Option<Error> {
+    async fn serve(
+        &self,
+        peering: &Peering,
+        session: &mut BgpSession<'_>,
+        desired: &mut watch::Receiver<Desired>,
+    ) -> Option<Error> {
         loop {
             let (routes, is_wanted) = {
                 let desired = desired.borrow_and_update();
+                if desired.contested.contains(&peering.address.ip()) {
+                    return Some(Error::OtherDaemon);
+                }
                 (desired.routes.clone().unwrap_or_default(), desired.has(&self.config, &self.peer))
             };
             session.announce(&routes);
@@ -155,8 +204,16 @@ impl Task {
     }
 
     fn report(&self, state: State, error: &str) {
+        self.set_status(&self.build_status(state, error));
+    }
+
+    fn set_status(&self, status: &BgpPeerStatus) {
+        self.statuses.set(&key(&self.peer), Some(status));
+    }
+
+    fn build_status(&self, state: State, error: &str) -> BgpPeerStatus {
         let is_ipv6 = self.peer.address.parse::<IpAddr>().is_ok_and(|it| it.to_canonical().is_ipv6());
-        let status = BgpPeerStatus {
+        BgpPeerStatus {
             address: self.peer.address.clone(),
             port: self.peer.port,
             asn: self.peer.asn,
@@ -164,8 +221,8 @@ impl Task {
             error: error.to_owned(),
             ipv4: state == State::Established && !is_ipv6,
             ipv6: state == State::Established && is_ipv6,
-        };
-        self.statuses.set(&key(&self.peer), Some(&status));
+            ..BgpPeerStatus::default()
+        }
     }
 }
 

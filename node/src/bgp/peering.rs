@@ -10,6 +10,9 @@ use super::error::Error;
 /// The longest key that Linux accepts.
 const TCP_MD5SIG_MAXKEYLEN: usize = 80;
 
+/// The least hold time that BGP allows, and the default.
+pub const HOLD_SECONDS_MIN: u16 = 3;
+
 /// It has no `Debug`, so that the password reaches no log.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Peering {
@@ -21,6 +24,7 @@ pub struct Peering {
     pub password: Vec<u8>,
     /// `None` for the kernel's default.
     pub ttl: Option<u8>,
+    pub hold_seconds: u16,
 }
 
 impl Peering {
@@ -44,6 +48,7 @@ impl Peering {
             asn: peer.asn,
             password: peer.password.clone(),
             ttl: (ttl > 0).then_some(ttl),
+            hold_seconds: u16::try_from(peer.hold_seconds).unwrap_or(u16::MAX).max(HOLD_SECONDS_MIN),
         })
     }
 

@@ -11,13 +11,11 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::error::Error;
-use super::messages::{self, Capabilities, HOLD_TIME, Received};
+use super::messages::{self, Capabilities, Received};
 use super::peering::Peering;
 use super::socket;
 use super::status::State;
 
-/// A third of the hold time, as RFC 4271 suggests.
-const KEEPALIVE_TIME: Duration = Duration::from_secs(1);
 /// How long to wait for the router to close its side of the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -31,10 +29,11 @@ pub struct BgpSession<'a> {
     next_hop: IpAddr,
     inbox: Vec<u8>,
     outbox: Vec<u8>,
+    hold_time: Duration,
     hold_ends: Instant,
     /// `None` until the router's OPEN is accepted.
     next_keepalive: Option<Instant>,
-    offered: Capabilities,
+    pub offered: Capabilities,
     /// `None` until the End-of-RIB is sent.
     announced: Option<Routes>,
 }
@@ -48,15 +47,17 @@ impl<'a> BgpSession<'a> {
     ) -> Result<BgpSession<'a>, Error> {
         report(State::Connect);
         let stream = socket::connect(peering).await?;
+        let hold_time = Duration::from_secs(peering.hold_seconds.into());
         let mut session = BgpSession {
             peering,
             next_hop: stream.local_addr()?.ip(),
             stream,
             inbox: Vec::with_capacity(4096),
             outbox: Vec::new(),
-            hold_ends: Instant::now() + HOLD_TIME,
+            hold_time,
+            hold_ends: Instant::now() + hold_time,
             next_keepalive: None,
-            offered: Capabilities { four_octet_as: false, graceful_restart: false },
+            offered: Capabilities::default(),
             announced: None,
         };
         match session.handshake(open, report).await {
@@ -73,6 +74,7 @@ impl<'a> BgpSession<'a> {
         report(State::OpenSent);
         let Received::Open(answer) = self.receive().await? else { return Err(Error::OutOfOrder) };
         self.offered = messages::accept(self.peering, &answer)?;
+        self.hold_time = self.hold_time.min(Duration::from_secs(answer.hold_time().into()));
         self.send_keepalive();
         report(State::OpenConfirm);
         let Received::KeepAlive = self.receive().await? else { return Err(Error::OutOfOrder) };
@@ -142,14 +144,14 @@ impl<'a> BgpSession<'a> {
 
     fn send_keepalive(&mut self) {
         messages::put(&mut self.outbox, &BgpMessage::KeepAlive);
-        self.next_keepalive = Some(Instant::now() + KEEPALIVE_TIME);
+        self.next_keepalive = Some(Instant::now() + self.hold_time / 3);
     }
 
     /// Sends what is queued or due, until the router's next message is complete.
     async fn receive(&mut self) -> Result<Received, Error> {
         loop {
             if let Some(received) = messages::take(&mut self.inbox)? {
-                self.hold_ends = Instant::now() + HOLD_TIME;
+                self.hold_ends = Instant::now() + self.hold_time;
                 return Ok(received);
             }
             let (hold_ends, keepalive) = (self.hold_ends, self.next_keepalive);

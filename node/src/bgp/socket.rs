@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nix::libc;
 use nix::sys::socket::setsockopt;
-use nix::sys::socket::sockopt::SetStruct;
+use nix::sys::socket::sockopt::{Priority, SetStruct};
 use rustix::net::{AddressFamily, sockopt};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -17,6 +17,9 @@ use super::peering::Peering;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Ends a connection whose router sends KEEPALIVEs but does not read, which bounds what waits to be sent.
 const SEND_TIMEOUT_MS: u32 = 10_000;
+
+/// By this `SO_PRIORITY`, which no TOS maps to, nftables tells the speaker's connections from another daemon's.
+pub const SOCKET_PRIORITY: i32 = 5;
 
 /// The size of `struct tcp_md5sig`, and the offsets of `tcpm_keylen` and `tcpm_key`. It begins with the peer's address.
 const TCP_MD5SIG_SIZE: usize = 216;
@@ -40,7 +43,10 @@ pub async fn connect(peering: &Peering) -> Result<TcpStream, Error> {
         setsockopt(&socket, TcpMd5Sig, &tcp_md5sig(peering.address.ip(), &peering.password)).map_err(Error::Md5)?;
     }
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(peering.address)).await;
-    Ok(connected.map_err(|_| Error::NoAnswer)??)
+    connected.map_err(|_| Error::NoAnswer)?.map_err(|error| match peering.ttl {
+        Some(ttl) if ttl < u8::MAX && error.kind() == io::ErrorKind::HostUnreachable => Error::Unreachable { ttl },
+        _ => error.into(),
+    })
 }
 
 fn open(peering: &Peering) -> io::Result<TcpSocket> {
@@ -51,6 +57,7 @@ fn open(peering: &Peering) -> io::Result<TcpSocket> {
         None => {}
     }
     sockopt::set_tcp_user_timeout(&socket, SEND_TIMEOUT_MS)?;
+    setsockopt(&socket, Priority, &SOCKET_PRIORITY)?;
     socket.set_nodelay(true)?;
     Ok(socket)
 }

@@ -50,6 +50,12 @@ impl Speaker {
         });
     }
 
+    /// Leaves these routers to another daemon of the Node, which tries to connect to them.
+    pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
+        self.desired
+            .send_if_modified(|desired| std::mem::replace(&mut desired.contested, routers) != desired.contested);
+    }
+
     /// The state of each configured peer, in the order of their addresses as text.
     pub fn peers(&self) -> Vec<BgpPeerStatus> {
         self.statuses.all()

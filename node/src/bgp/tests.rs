@@ -33,7 +33,7 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn config(address: &str, port: u16, local_asn: u32, asn: u32) -> BgpConfig {
-    let peer = Peer { address: address.to_owned(), port: port.into(), asn, password: Vec::new(), ttl: 1 };
+    let peer = Peer { address: address.to_owned(), port: port.into(), asn, ttl: 1, ..Peer::default() };
     BgpConfig { policy: "racks".to_owned(), local_asn, router_id: "10.0.0.1".to_owned(), peers: vec![peer] }
 }
 
@@ -183,6 +183,16 @@ fn a_router_that_demands_a_longer_hold_time_is_explained() {
 }
 
 #[test]
+fn a_hold_time_below_three_seconds_is_refused() {
+    let own = peering(&config("127.0.0.1", 179, 1, 1));
+    for hold_seconds in 0..5 {
+        let open = messages::open(&Peering { hold_seconds, ..own.clone() }, false, PATIENCE);
+        let BgpMessage::Open(open) = open else { panic!("no OPEN") };
+        assert_eq!(messages::accept(&own, &open).is_ok(), hold_seconds >= 3, "{hold_seconds}");
+    }
+}
+
+#[test]
 fn an_invalid_peer_names_its_field() {
     let speaker = Speaker::start().unwrap();
     let mut long = config("127.0.0.1", 179, 1, 2);
@@ -197,7 +207,7 @@ fn an_invalid_peer_names_its_field() {
 fn updates_suit_the_family_and_the_router() {
     let route = |local_asn, four_octet_as, next_hop: &str, address: &str| {
         let peering = peering(&config(next_hop, 179, local_asn, 65_001));
-        let offered = Capabilities { four_octet_as, graceful_restart: false };
+        let offered = Capabilities { four_octet_as, ..Capabilities::default() };
         body(&messages::announcement(&peering, offered, ip(next_hop), ip(address), 7).unwrap())
     };
     let internal = "0000 003e 40010100 400200 800404fffffff6 40050400000064 \

@@ -3,6 +3,7 @@
 //! An IP is advertised only while its SNAT rules are programmed and the Node has a valid lease for it. A separate
 //! thread tracks the lease, so that a slow data plane update neither lets an address expire nor delays a withdrawal.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -76,6 +77,8 @@ pub struct Advertising {
     /// Why no router would learn a route, for IPv4 and for IPv6.
     pub faults: [Option<String>; 2],
     pub peers: Vec<BgpPeerStatus>,
+    /// Whether a router would drop the routes of hosted IPs while the agent restarts.
+    pub lacks_restart_helper: bool,
 }
 
 /// The data plane's handle to the advertiser.
@@ -164,7 +167,14 @@ impl Advertiser {
             let hosts = hosted.iter().any(|(address, _)| Family::of(*address) == family);
             needs_session.then(|| self.peering.fault(family, &peers, hosts, now)).flatten()
         });
-        Advertising { link: self.link().map(str::to_owned), faults, peers }
+        let has_routes = |peer: &BgpPeerStatus| hosted.iter().any(|(it, _)| Family::of(*it).pick(peer.ipv4, peer.ipv6));
+        let lacks_restart_helper = peers.iter().any(|peer| peer.lacks_restart_helper && has_routes(peer));
+        Advertising { link: self.link().map(str::to_owned), faults, peers, lacks_restart_helper }
+    }
+
+    /// See [`Speaker::yield_routers`].
+    pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
+        self.speaker.yield_routers(routers);
     }
 
     /// When [`Advertiser::advertising`] may change by the time alone.

@@ -30,6 +30,8 @@ pub struct Claim {
     pub phase: Phase,
     /// Where frames are sent. There is none for a static or routed address, and before the Node has looked for one.
     pub interface: Option<String>,
+    /// The MAC address of the link, which the neighbours have learnt.
+    pub mac: Option<Mac>,
     /// Whether the Node advertises a route to the address, instead of answering for it on a LAN.
     pub is_routed: bool,
     /// How long an answer to each probe may take.
@@ -45,7 +47,7 @@ impl Claim {
     pub const CARRIED: Phase = Phase::Carried(TIMES);
 
     pub fn new(epoch: u64, phase: Phase, now: Instant) -> Claim {
-        Claim { epoch, phase, interface: None, is_routed: false, patience: PROBE, obstacle: None, next: now }
+        Claim { epoch, phase, interface: None, mac: None, is_routed: false, patience: PROBE, obstacle: None, next: now }
     }
 
     pub fn is_carried(&self) -> bool {

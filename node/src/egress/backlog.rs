@@ -39,7 +39,7 @@ impl Backlog {
         let path = |it: &v1::PodRoute| {
             let others: Vec<_> =
                 it.by_destination.iter().map(|it| v1::DestinationRoute { port_block: 0, ..it.clone() }).collect();
-            (it.selected, it.source.clone(), it.egress_node.clone(), it.realised, others)
+            (it.selected, it.source.clone(), it.egress_node.clone(), it.realised, it.shared_block, others)
         };
         let has_changed = |(pod, route)| desired.routes.get(&pod).is_some_and(|it| path(it) != path(route));
         self.is_urgent |= by_address(&order.routes, |it| &it.address).any(has_changed)

@@ -1,7 +1,8 @@
 //! Checks the sysctls, links and firewall settings that Egress traffic depends on. The agent reports problems, and
 //! changes nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::IpAddr;
 
 use holdfast_api::v1;
@@ -10,11 +11,12 @@ use ipnet::IpNet;
 use super::advertiser::Advertising;
 use super::desired_state::Pool;
 use super::plan::Plan;
-use super::routing::{is_on_no_lan, leaves_cluster, link_for};
+use super::routing::{check_vlan, is_on_no_lan, leaves_cluster, link_for};
 use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
 
-const RPFILTER: &str = "firewalld's strict IPv6 rpfilter drops packets from the tunnel: set IPv6_rpfilter=loose";
+const RPFILTER: &str = "firewalld's strict IPv6 rpfilter drops packets from the tunnel: set IPv6_rpfilter=no in \
+                        /etc/firewalld/firewalld.conf (or IPv6_rpfilter=loose from firewalld 2.2), and restart it";
 const KEEP: &str = "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
 
 /// What the checks need besides the plan.
@@ -25,6 +27,8 @@ pub struct Settings<'a> {
     /// The gateways of pools that do not answer probes.
     pub silent_gateways: &'a [String],
     pub advertising: Advertising,
+    pub tunnel_error: Option<&'a io::Error>,
+    pub vlan_errors: &'a BTreeMap<u16, io::Error>,
 }
 
 pub fn sysctl(name: &str) -> Option<u32> {
@@ -33,7 +37,7 @@ pub fn sysctl(name: &str) -> Option<u32> {
 
 impl Plan<'_> {
     pub fn health(&self, node: &str, settings: &Settings) -> v1::NodeHealth {
-        let unserved = self.orders.named_pools.iter().filter_map(|pool| {
+        let unserved = self.checked_pools(node).filter_map(|pool| {
             let why = pool.addresses.iter().find_map(|address| self.check_address(*address, pool, settings).err())?;
             Some((pool.name.clone(), why))
         });
@@ -61,7 +65,8 @@ impl Plan<'_> {
             unserved_pools: unserved.collect(),
             ipv4_fault,
             ipv6_fault,
-            warnings: warning.into_iter().chain(unfenced).collect(),
+            warnings: warning.into_iter().chain(unfenced).chain(self.check_pod_cidrs()).collect(),
+            tunnel_port: self.options.tunnel_port.into(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
             bridged_lans: self.lans.iter().map(IpNet::to_string).collect(),
@@ -70,12 +75,32 @@ impl Plan<'_> {
         }
     }
 
+    /// All pools but those with a VLAN that this Node does not need, and so has no link for.
+    fn checked_pools(&self, node: &str) -> impl Iterator<Item = &Pool> {
+        let vlans = self.orders.vlans.get(node);
+        self.orders
+            .named_pools
+            .iter()
+            .filter(move |it| it.vlan.is_none_or(|id| vlans.is_some_and(|all| all.contains(&id))))
+    }
+
+    /// Warns of a Pod whose IP is from a pool of the CNI that the agent does not know.
+    fn check_pod_cidrs(&self) -> Option<String> {
+        let is_exempt = |pod: IpAddr| self.internal.contains(pod) || self.lans.iter().any(|lan| lan.contains(&pod));
+        let (pod, _) = self.local_pods().find(|(pod, _)| !is_exempt(*pod))?;
+        Some(format!(
+            "Pod IP {pod} is not exempt, so selected Pods reach it from their egress IP: add the CNI's Pod CIDR to the \
+             agents' --egress-except"
+        ))
+    }
+
     /// The gateways of pools in whose subnet the Node has no address, each with its interface. Only their answer shows
     /// that the interface is on that network.
     pub fn gateways_to_probe(&self) -> BTreeSet<(IpAddr, String)> {
         let probed = self.orders.named_pools.iter().filter_map(|pool| {
-            let gateway = pool.gateway.filter(|it| self.network.lan_of(it.addr()).is_none())?;
-            let link = link_for(self.network, self.options, *pool.addresses.first()?, Some(gateway)).ok()?;
+            let link = link_for(self.network, self.options, *pool.addresses.first()?, pool.gateway, pool.vlan).ok()?;
+            let gateway =
+                pool.gateway.filter(|it| self.network.lan_of(it.addr()).is_none_or(|own| own.link != link))?;
             Some((gateway.addr(), self.network.links.get(&link)?.name.clone()))
         });
         probed.collect()
@@ -108,7 +133,7 @@ impl Plan<'_> {
         // A reply may come in by any of them.
         if let Some(name) = working.into_iter().find(|it| family == Family::V4 && of_link(it, "forwarding") == Some(0))
         {
-            return Err(format!("forwarding is off on {name}: set net.ipv4.conf.{name}.forwarding=1"));
+            return Err(format!("forwarding is off on {name}: set {}=1", sysctl_key(name, "forwarding")));
         }
         settings.advertising.faults[family.pick(0, 1)].clone().map_or(Ok(()), Err)
     }
@@ -117,7 +142,8 @@ impl Plan<'_> {
         if let Some(route_link) = self.route_link(address, pool, settings) {
             return self.check_routed(Family::of(address), route_link, settings);
         }
-        let link = link_for(self.network, self.options, address, pool.gateway)?;
+        check_vlan(settings.vlan_errors, pool.vlan)?;
+        let link = link_for(self.network, self.options, address, pool.gateway, pool.vlan)?;
         let Some(name) = self.network.links.get(&link).map(|it| &it.name) else { return Ok(()) };
         let family = Family::of(address);
         let of_link = |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", directory(family)));
@@ -125,18 +151,28 @@ impl Plan<'_> {
             return Err(format!("the interface {name} has no carrier"));
         }
         if let Some(gateway) = pool.gateway.filter(|it| settings.silent_gateways.contains(&it.addr().to_string())) {
-            return Err(format!("the gateway {} does not answer on {name}", gateway.addr()));
+            let remedy = match pool.vlan {
+                Some(id) => format!("allow VLAN {id} on the Node's switch port, or name the trunk"),
+                None => {
+                    "set the pool's subnetInfo.vlan, give the right interface an address there, or name it".to_owned()
+                }
+            };
+            return Err(format!(
+                "the gateway {} does not answer on {name}: {remedy} in --egress-interface",
+                gateway.addr()
+            ));
         }
         check_family(family, true, settings)?;
         let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.everything());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         match family {
             Family::V4 if of_link(name, "forwarding") == Some(0) => {
-                Err(format!("forwarding is off on {name}: set net.ipv4.conf.{name}.forwarding=1"))
+                Err(format!("forwarding is off on {name}: set {}=1", sysctl_key(name, "forwarding")))
             }
             Family::V4 if is_second && of_link(name, "rp_filter").max(of_link("all", "rp_filter")) == Some(1) => {
                 Err(format!(
-                    "{name} has no default route, so its strict rp_filter drops replies: set net.ipv4.conf.{name}.rp_filter=2"
+                    "{name} has no default route, so its strict rp_filter drops replies: set {}=2",
+                    sysctl_key(name, "rp_filter")
                 ))
             }
             // The routing rules have no exception for a bridge.
@@ -156,11 +192,19 @@ impl Plan<'_> {
     }
 }
 
+/// The name of a link's IPv4 setting for sysctl(8), where a slash stands for a dot.
+fn sysctl_key(link: &str, setting: &str) -> String {
+    format!("net.ipv4.conf.{}.{setting}", link.replace('.', "/"))
+}
+
 fn directory(family: Family) -> &'static str {
     family.pick("ipv4", "ipv6")
 }
 
 fn check_family(family: Family, uses_tunnel: bool, settings: &Settings) -> Result<(), String> {
+    if let Some(error) = settings.tunnel_error.filter(|_| uses_tunnel) {
+        return Err(error.to_string());
+    }
     // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
     let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
     let names = ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", directory(family)));

@@ -100,6 +100,10 @@ impl Claims {
             let is_on_lan = epoch != 0 && !claim.is_routed;
             claim.interface = link.filter(|_| is_on_lan && is_leased).map(|link| link.name.clone());
             claim.patience = self.patience;
+            let mac = link.and_then(|link| link.mac);
+            if std::mem::replace(&mut claim.mac, mac) != mac && claim.is_carried() {
+                claim.announce();
+            }
             match exit {
                 Err(why) => claim.obstruct(why, now),
                 Ok(exit) => {
@@ -124,22 +128,27 @@ impl Claims {
         wanted: &BTreeSet<(IpAddr, u32)>,
     ) -> io::Result<bool> {
         let routed = self.advertise(network, wanted);
-        let present: BTreeMap<_, _> =
+        let mut present: BTreeMap<_, _> =
             network.ours().map(|it| ((it.network.addr(), it.link), it.seconds_left)).collect();
         for (address, link) in present.keys().filter(|it| !wanted.contains(it)) {
             routing::remove_address(netlink, *link, *address)?;
         }
+        let has_changed = !present.keys().eq(wanted);
+        for key @ &(address, link) in routing::find_misplaced(network).intersection(&(wanted - &routed)) {
+            routing::remove_address(netlink, link, address)?;
+            present.remove(key);
+        }
         for key @ &(address, link) in
             wanted.difference(&routed).filter(|it| present.get(it).is_none_or(|left| *left < self.lifetime))
         {
-            let result = routing::put_address(netlink, link, address, self.lifetime + LINGER);
+            let result = routing::put_address(netlink, network, link, address, self.lifetime + LINGER);
             match (result, self.all.get_mut(&address)) {
                 (Err(error), Some(claim)) => claim.obstruct(error.to_string(), Instant::now()),
                 (Ok(()), Some(claim)) if claim.is_carried() && !present.contains_key(key) => claim.announce(),
                 _ => {}
             }
         }
-        Ok(!present.keys().eq(wanted))
+        Ok(has_changed)
     }
 
     /// Leaves the routed ones among these addresses to the advertiser, and returns them.

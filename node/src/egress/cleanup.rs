@@ -11,7 +11,7 @@ use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::network::Network;
 use crate::netlink::nft::{Present, Transaction};
 use crate::netlink::socket::{Netlink, or_missing};
-use crate::netlink::{route_link, routing, tunnel};
+use crate::netlink::{route_link, routing, tunnel, vlan};
 
 /// It finds everything by its name or its mark, so it needs no options. The fence goes last.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
@@ -34,6 +34,7 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     network.our_routes.iter().try_for_each(|it| routing::remove_route(&route, it))?;
     tunnel::remove(&route, &network)?;
     route_link::remove(&route, &mut network)?;
+    vlan::reconcile_links(&route, &mut network, None, &BTreeSet::new())?;
     Advertiser::forget(run_dir)?;
     if !Present::read(&netfilter, fence::arp::TABLE)?.is_empty() {
         remove(fence::arp::TABLE)?;

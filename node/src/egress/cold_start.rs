@@ -136,7 +136,11 @@ fn checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
     fn texts(all: &[impl ToString]) -> Vec<String> {
         all.iter().map(ToString::to_string).collect()
     }
-    let nodes = orders.nodes.iter().map(|(name, all)| v1::topology::Node { name: name.clone(), addresses: texts(all) });
+    let nodes = orders.nodes.iter().map(|(name, all)| v1::topology::Node {
+        name: name.clone(),
+        addresses: texts(all),
+        vlans: Vec::new(),
+    });
     let (nodes, networks, pools) = (nodes.collect(), texts(&orders.networks), texts(&orders.pools));
     let topology = Some(v1::Topology { nodes, networks, pools, ..v1::Topology::default() });
     let has_bypass = |it: &v1::PodRoute| !it.selected || it.by_destination.iter().any(|it| it.egress.is_empty());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
 use tracing::warn;
 
 use super::plan::{Path, Plan, Pod, Verdict};
@@ -195,7 +196,9 @@ impl Swept {
             let fate = mapping.map_or(Fate::Ends, |it| it.fate(before, pod, connection.source.ip()));
             match fate {
                 Fate::Stays => {}
-                Fate::Converted(source) if connection.can_be_added() => {
+                Fate::Converted(source)
+                    if connection.can_be_added() && (source == pod || !has_shared_port(plan, &connection)) =>
+                {
                     let source = SocketAddr::new(source, connection.source.port());
                     entry.replace(netlink, &Connection { source, ..connection })?;
                 }
@@ -228,6 +231,12 @@ impl Swept {
 /// The value for a connection's Pod, and its destination after DNAT.
 fn at<'a, T>(pods: &'a BTreeMap<IpAddr, Ranges<T>>, connection: &Connection) -> Option<&'a T> {
     pods.get(&connection.client.ip()).map(|it| it.at(connection.server.ip()))
+}
+
+/// Whether the previous Egress Node chose the connection's port. The port that it has here may have been another Pod's.
+fn has_shared_port(plan: &Plan, it: &Connection) -> bool {
+    plan.pods.get(&it.client.ip()).is_some_and(|pod| pod.paths.at(it.server.ip()).ports.shared != 0)
+        && SourcePorts::of(SHARED_BLOCK).is_some_and(|shared| shared.range_with(it.source.port()).is_some())
 }
 
 fn key(it: &Connection) -> (u8, SocketAddr, SocketAddr) {

@@ -27,11 +27,12 @@ use super::failpoints::Failpoints;
 use super::gateways::Gateways;
 use super::holds::Holds;
 use super::options::GatewayOptions;
-use super::plan::Plan;
+use super::plan::{FullBlock, Plan};
 use super::routing::Routing;
 use super::ruleset::{self, INET};
 use super::standing::{OrderId, Reporter, Standing};
 use super::state::State;
+use super::traffic::{Measurements, TargetSender, Targets};
 use super::{hand_over, tables};
 use crate::netlink::bridge_ports;
 use crate::netlink::ip::Mac;
@@ -47,6 +48,10 @@ const RETRY: Duration = Duration::from_millis(250);
 const DEBOUNCE: Duration = Duration::from_millis(10);
 /// After passes have failed for this long, the Node says that it cannot host addresses.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// For how long the Node warns after its rules were deleted.
+const FLUSH_WARNING: Duration = Duration::from_mins(1);
+const FLUSHED: &str = "another program has deleted the agent's nftables rules, as `nft flush ruleset` does: egress \
+                       traffic was lost or had the wrong source until the agent restored them";
 const FIREWALLD: TableId = TableId(NetfilterProtoFamily::Inet, "firewalld");
 
 pub enum Event {
@@ -59,6 +64,7 @@ pub enum Event {
     LeaseLength(Duration),
     /// The kernel's state or a BGP session has changed.
     KernelChanged,
+    Measured(Box<Measurements>),
     Stop,
 }
 
@@ -88,6 +94,10 @@ pub struct DataPlane {
     swept: Swept,
     holds: Holds,
     dead_links: BTreeSet<u32>,
+    full_blocks: BTreeSet<FullBlock>,
+    /// Set by a pass that has got as far as writing the rules.
+    written: Option<Targets>,
+    last_flush: Option<Instant>,
 }
 
 impl DataPlane {
@@ -129,10 +139,13 @@ impl DataPlane {
             swept: Swept::inherited(&ruleset::inherited(&tables)),
             holds: Holds::default(),
             dead_links: BTreeSet::new(),
+            full_blocks: BTreeSet::new(),
+            written: None,
+            last_flush: None,
         })
     }
 
-    pub fn run(mut self, events: &Receiver<Event>) {
+    pub fn run(mut self, events: &Receiver<Event>, monitor: &TargetSender) {
         let (mut pass_due, mut debounce) = (Instant::now() + COMPARE, DEBOUNCE);
         let (mut failing_since, mut last_error) = (None, None);
         loop {
@@ -159,6 +172,14 @@ impl DataPlane {
                     Event::Leased(is_leased) => (self.is_leased, self.is_settled, pass_due) = (is_leased, false, now),
                     Event::LeaseLength(lease) => self.claims.set_lease(lease),
                     Event::KernelChanged => pass_due = pass_due.min(now + debounce),
+                    Event::Measured(measured) => {
+                        let Measurements { report, full_blocks, contested_routers } = *measured;
+                        self.claims.advertiser.yield_routers(contested_routers);
+                        (self.reporter.next.report.traffic, has_news) = (Some(report), true);
+                        if full_blocks != self.full_blocks {
+                            (self.full_blocks, self.is_settled, pass_due) = (full_blocks, false, now);
+                        }
+                    }
                     Event::Stop => return,
                 }
             }
@@ -184,6 +205,13 @@ impl DataPlane {
                 // A pass that fails may cause notifications itself.
                 debounce = now.elapsed().max(if error.is_some() && !retries { RETRY } else { DEBOUNCE });
                 self.reporter.next.report.trouble = error.clone().filter(|_| !retries).unwrap_or_default();
+                self.reporter.next.report.lacks_rules = error.is_some() && !retries && self.written.is_none();
+                if let Some(targets) = self.written.take()
+                    && monitor.send_replace(Some(Arc::new(targets))).is_none()
+                    && let Err(error) = tables::pin_nat_hooks(&self.netfilter)
+                {
+                    warn!(%error, "`nft flush ruleset` may reset egress connections");
+                }
                 last_error = error;
             } else if !has_news {
                 continue;
@@ -202,6 +230,7 @@ impl DataPlane {
 
     fn pass(&mut self) -> io::Result<()> {
         let mut orders = std::mem::take(&mut self.orders);
+        self.state.readings().updating_since = (!self.is_settled).then(Instant::now);
         let result = self.release(&orders).and_then(|()| {
             self.follow_lease(&mut orders)?;
             self.read_network(&orders)?;
@@ -209,6 +238,7 @@ impl DataPlane {
         });
         orders.hand_overs.clear();
         self.orders = orders;
+        self.state.readings().updating_since = None;
         result
     }
 
@@ -291,7 +321,8 @@ impl DataPlane {
         let failpoints = (!taken.is_empty()).then(|| self.failpoints.clone());
         let reach = |step| failpoints.iter().for_each(|it| it.reach(step));
         let handed = std::mem::take(&mut orders.hand_overs);
-        let plan = Plan::new(&self.node, &self.options, orders, &self.network, exits);
+        let mut plan = Plan::new(&self.node, &self.options, orders, &self.network, exits);
+        plan.full_blocks.clone_from(&self.full_blocks);
         if !handed.is_empty() {
             state.time("conntrack", || hand_over::import(&self.netfilter, &plan, handed.into_values().flatten()))?;
             reach("imported");
@@ -307,7 +338,9 @@ impl DataPlane {
         if (was_settled && has_written) || (was_missing && state.pods.borrow().is_some()) {
             state.repaired("tables");
             self.swept.doubt();
+            self.last_flush = was_missing.then(Instant::now).or(self.last_flush);
         }
+        self.written = Some(Targets::of(&plan));
         if has_written {
             self.backlog.note_transaction(Instant::now());
         }
@@ -342,11 +375,17 @@ impl DataPlane {
             self.holds.renew(&self.netfilter, |source| plan.pods.contains_key(&source), Instant::now())?;
         }
         self.gateways.set(plan.gateways_to_probe());
-        let has_strict_firewalld = nft::has_reverse_path_filter(&self.netfilter, FIREWALLD)?;
-        let (silent_gateways, advertising) =
-            (&self.gateways.silent(), self.claims.advertiser.advertising(Instant::now()));
-        let settings = Settings { sysctl: &checks::sysctl, has_strict_firewalld, silent_gateways, advertising };
-        self.reporter.next.report.health = Some(plan.health(&self.node, &settings));
+        let settings = Settings {
+            sysctl: &checks::sysctl,
+            has_strict_firewalld: nft::has_reverse_path_filter(&self.netfilter, FIREWALLD)?,
+            silent_gateways: &self.gateways.silent(),
+            advertising: self.claims.advertiser.advertising(Instant::now()),
+            tunnel_error: ways.tunnel.as_ref().err(),
+            vlan_errors: &ways.vlan_errors,
+        };
+        state.readings().lacks_restart_helper = settings.advertising.lacks_restart_helper;
+        let health = self.reporter.next.report.health.insert(plan.health(&self.node, &settings));
+        health.warnings.extend(self.last_flush.filter(|at| at.elapsed() < FLUSH_WARNING).map(|_| FLUSHED.to_owned()));
         tables::count(&self.netfilter, &plan, &state).and(ways.tunnel).and(links)
     }
 

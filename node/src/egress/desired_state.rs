@@ -1,6 +1,6 @@
 //! This Node's desired state, accumulated from the leaders' updates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
@@ -15,6 +15,8 @@ pub struct DesiredState {
     /// The connections of addresses that another Node has just given up.
     pub hand_overs: BTreeMap<IpAddr, Vec<Connection>>,
     pub nodes: BTreeMap<String, Vec<IpAddr>>,
+    /// For each Node, the VLANs of the pools that select it.
+    pub vlans: BTreeMap<String, BTreeSet<u16>>,
     pub networks: Vec<IpNet>,
     pub pools: Vec<IpNet>,
     pub named_pools: Vec<Pool>,
@@ -32,6 +34,7 @@ pub struct Pool {
     /// The first address of each range.
     pub addresses: Vec<IpAddr>,
     pub gateway: Option<IpNet>,
+    pub vlan: Option<u16>,
 }
 
 impl DesiredState {
@@ -51,11 +54,15 @@ impl DesiredState {
                 .insert(address, hand_over.connections.iter().filter_map(|it| connection(address, it)).collect());
         }
         if let Some(topology) = order.topology {
+            let tagged = topology.nodes.iter().filter(|node| !node.vlans.is_empty());
+            self.vlans =
+                tagged.map(|it| (it.name.clone(), it.vlans.iter().copied().filter_map(vlan_id).collect())).collect();
             self.nodes = topology.nodes.into_iter().map(|node| (node.name, parsed(&node.addresses))).collect();
             (self.networks, self.pools) = (parsed(&topology.networks), parsed(&topology.pools));
             let pool = |it: v1::topology::Pool| Pool {
                 addresses: parsed(&it.addresses),
                 gateway: it.gateway.parse().ok(),
+                vlan: vlan_id(it.vlan),
                 name: it.name,
             };
             self.named_pools = topology.named_pools.into_iter().map(pool).collect();
@@ -68,6 +75,10 @@ impl DesiredState {
         }
         self.routes.extend(by_address(order.routes, |it| &it.address));
     }
+}
+
+pub fn vlan_id(field: u32) -> Option<u16> {
+    field.try_into().ok().filter(|id| *id != 0)
 }
 
 pub fn by_address<T>(items: impl IntoIterator<Item = T>, address: fn(&T) -> &str) -> impl Iterator<Item = (IpAddr, T)> {

@@ -14,6 +14,7 @@
 //! | `plan` | decides how each Pod's traffic is handled |
 //! | `checks` | finds Node settings that would break Egress traffic |
 //! | `ruleset`, `tables` | program the plan into nftables |
+//! | `traffic` | measures where connections stop, and which source ports they use |
 //! | `holds` | keeps unknown sources on hold while a selected Pod starts |
 //! | `connections`, `hand_over` | reconcile conntrack, and transfer its entries between Nodes |
 //! | `cold_start` | starts Pods from a checkpoint after a reboot without a leader |
@@ -57,6 +58,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod traffic;
 mod witness;
 
 pub use cleanup::cleanup;

@@ -10,7 +10,7 @@ use crate::netlink::{route_link, tunnel};
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct GatewayOptions {
-    /// The interface of Egress addresses that lie in no interface's subnet.
+    /// The interface of Egress addresses that lie in no interface's subnet, and the trunk of VLANs.
     pub interface: Option<String>,
     /// The link on which the Node's own routing daemon finds the routed addresses. It is created if it is missing.
     pub route_link: Option<String>,
@@ -62,6 +62,11 @@ impl GatewayOptions {
     /// Marks count down from the mask, because others favour small ones.
     pub(super) fn mark(&self, way: RouteClass) -> u32 {
         self.mark_mask - (way.0 << self.mark_mask.trailing_zeros())
+    }
+
+    /// The whole mark of the Node's ICMP errors to the Pods of other Nodes. They have no mark of another program to keep.
+    pub(super) fn icmp_error_mark(&self) -> u32 {
+        0x7600_3000 & !self.mark_mask
     }
 
     pub(super) fn table(&self, way: RouteClass) -> u32 {

@@ -26,6 +26,9 @@ impl Peering {
     /// other has no IP to lose, and must not be assigned one.
     pub fn fault(&mut self, family: Family, peers: &[BgpPeerStatus], hosts: bool, now: Instant) -> Option<String> {
         let is_up = peers.iter().any(|peer| peer.state == "Established" && family.pick(peer.ipv4, peer.ipv6));
+        let has_family = |peer: &&BgpPeerStatus| peer.address.parse().is_ok_and(|it| Family::of(it) == family);
+        // A router that restarts gracefully keeps the routes that it has.
+        let is_up = is_up || (hosts && peers.iter().filter(has_family).any(|peer| peer.is_router_restarting));
         let down_since = &mut self.down_since[family.pick(0, 1)];
         *down_since = (!is_up).then_some(down_since.unwrap_or(now));
         let since = (*down_since)?;

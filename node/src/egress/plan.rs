@@ -1,7 +1,7 @@
 //! The plan: how this Node handles each Pod's traffic.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use holdfast_api::v1;
 use ipnet::IpNet;
@@ -39,7 +39,22 @@ pub struct Path<'a> {
     pub source: Option<IpAddr>,
     pub egress_node: &'a str,
     pub is_realised: bool,
-    pub port_block: u32,
+    pub ports: PortBlocks,
+}
+
+/// The source ports of a Pod, as in `PodRoute`. With the default, it keeps its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PortBlocks {
+    pub own: u32,
+    pub shared: u32,
+}
+
+/// A Pod that has no room in its block for more connections to a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FullBlock {
+    pub pod: IpAddr,
+    pub server: SocketAddr,
+    pub is_privileged: bool,
 }
 
 pub struct Pod<'a> {
@@ -54,6 +69,7 @@ impl<'a> Pod<'a> {
         node: &str,
         address: IpAddr,
         route: &'a v1::PodRoute,
+        options: &GatewayOptions,
         is_hosted_for: impl Fn(IpAddr, &str) -> bool,
     ) -> Pod<'a> {
         let verdict = |is_selected: bool, egress: &str, source: &str, egress_node: &str| match source.parse::<IpAddr>()
@@ -63,13 +79,15 @@ impl<'a> Pod<'a> {
             Ok(source) if is_hosted_for(source, egress) => Verdict::Snat(source),
             _ => Verdict::Drop,
         };
+        let ports =
+            |own, shared| if options.keeps_source_ports { PortBlocks::default() } else { PortBlocks { own, shared } };
         let rest = Path {
             verdict: verdict(route.selected, &route.egress, &route.source, &route.egress_node),
             egress: &route.egress,
             source: route.source.parse().ok(),
             egress_node: &route.egress_node,
             is_realised: route.realised,
-            port_block: route.port_block,
+            ports: ports(route.port_block, route.shared_block),
         };
         let prefixes = route.by_destination.iter().flat_map(|it| {
             let path = Path {
@@ -78,7 +96,7 @@ impl<'a> Pod<'a> {
                 source: it.source.parse().ok(),
                 egress_node: &it.egress_node,
                 is_realised: it.realised,
-                port_block: it.port_block,
+                ports: ports(it.port_block, it.shared_block),
             };
             it.destinations.iter().filter_map(move |cidr| Some((cidr.parse::<IpNet>().ok()?, path)))
         });
@@ -114,6 +132,9 @@ pub struct Plan<'a> {
     pub uplinks: Links<'a>,
     /// The outward ports of the uplinks that are bridges.
     pub ports: Links<'a>,
+    /// The Node's IPs, as far as its links have them.
+    own_ips: Vec<IpAddr>,
+    pub full_blocks: BTreeSet<FullBlock>,
 }
 
 impl<'a> Plan<'a> {
@@ -128,7 +149,7 @@ impl<'a> Plan<'a> {
         let pods = orders
             .routes
             .iter()
-            .map(|(address, route)| (*address, Pod::new(node, *address, route, is_hosted_for)))
+            .map(|(address, route)| (*address, Pod::new(node, *address, route, options, is_hosted_for)))
             .collect();
         let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
         let internal = [&orders.networks, &orders.pools, &options.except].into_iter().flatten().copied().chain(nodes);
@@ -142,12 +163,30 @@ impl<'a> Plan<'a> {
         let ports = uplinks.iter().filter(|link| is_bridge(link)).flat_map(|link| network.outward_ports(*link));
         let ports = ports.map(|(index, port)| (index, port.name.as_str())).collect();
         let uplinks = uplinks.iter().map(|link| (*link, network.links[link].name.as_str())).collect();
-        Plan { options, orders, network, exits, pods, internal, lans, uplinks, ports }
+        let own_ips = own.iter().copied().filter(|ip| network.theirs().any(|it| it.network.addr() == *ip)).collect();
+        Plan {
+            options,
+            orders,
+            network,
+            exits,
+            pods,
+            internal,
+            lans,
+            uplinks,
+            ports,
+            own_ips,
+            full_blocks: BTreeSet::new(),
+        }
     }
 
     /// The link of this index, if it is an uplink and a bridge.
     pub fn bridge_at(&self, index: u32) -> Option<&'a Link> {
         self.network.links.get(&index).filter(|it| it.kind == "bridge" && self.uplinks.contains_key(&index))
+    }
+
+    /// The Node's first IP of each family.
+    pub fn node_ips(&self) -> impl Iterator<Item = IpAddr> {
+        Family::BOTH.into_iter().filter_map(|family| self.own_ips.iter().copied().find(|it| Family::of(*it) == family))
     }
 
     /// The uplinks that are bridges.

@@ -9,14 +9,14 @@ use ipnet::IpNet;
 use netlink_packet_route::link::LinkFlags;
 use netlink_packet_route::route::RouteHeader;
 
-use super::desired_state::DesiredState;
+use super::desired_state::{DesiredState, vlan_id};
 use super::options::{GatewayOptions, RouteClass};
 use crate::netlink::ip::{Family, Networks};
-use crate::netlink::network::{Network, Route};
-use crate::netlink::route_link;
+use crate::netlink::network::{Link, Network, Route};
 use crate::netlink::routing::{MarkRule, add_route, remove_route, set_rules};
 use crate::netlink::socket::Netlink;
 use crate::netlink::tunnel::{self, Tunnel};
+use crate::netlink::{route_link, vlan};
 
 /// The MTU of an uplink that is not known.
 const ETH_DATA_LEN: u32 = 1500;
@@ -35,6 +35,8 @@ pub struct Routing {
     pub tunnel: io::Result<u32>,
     /// The exit of each assigned address, or why it has none.
     pub exits: BTreeMap<IpAddr, Result<Exit, String>>,
+    /// Why the links of some VLANs cannot be set up.
+    pub vlan_errors: BTreeMap<u16, io::Error>,
 }
 
 impl Routing {
@@ -48,16 +50,29 @@ impl Routing {
         advertised_on: Option<&str>,
         orders: &DesiredState,
     ) -> io::Result<Routing> {
+        let assigned = orders.assignments.values().filter_map(|it| vlan_id(it.vlan));
+        let vlans = orders.vlans.get(node).into_iter().flatten().copied().chain(assigned).collect();
+        let trunk = find_main_uplink(network, node, options, orders).map(|it| vlan::find_trunk(network, it));
+        let vlan_errors = vlan::reconcile_links(netlink, network, trunk, &vlans)?;
         if advertised_on.is_none() {
             route_link::remove(netlink, network)?;
         }
         let route_link = advertised_on.map(|name| route_link::put(netlink, network, name).map_err(|it| it.to_string()));
         let tunnel =
             wanted_tunnel(network, node, options, orders).and_then(|it| Ok((it.put(netlink, network)?, it.mtu)));
-        let mut tables = Tables { netlink, network, options, route_link, routes: Vec::new(), rules: Vec::new() };
+        let mut tables =
+            Tables { netlink, network, options, route_link, vlan_errors, routes: Vec::new(), rules: Vec::new() };
         let tunnel = tunnel.and_then(|(link, mtu)| {
             for family in network.theirs().map(|it| Family::of(it.network.addr())).collect::<BTreeSet<_>>() {
                 tables.fill(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
+                tables.rules.push(MarkRule {
+                    family,
+                    priority: options.rule_priority,
+                    from_link: Some("lo".to_owned()),
+                    mark: options.icmp_error_mark(),
+                    mask: u32::MAX,
+                    table: options.table(RouteClass::TUNNEL),
+                });
             }
             Ok(mtu)
         });
@@ -65,8 +80,23 @@ impl Routing {
         set_rules(netlink, &tables.rules)?;
         let mut unwanted = network.our_routes.iter().filter(|route| !tables.routes.contains(route));
         unwanted.try_for_each(|route| remove_route(netlink, route))?;
-        Ok(Routing { tunnel, exits })
+        Ok(Routing { tunnel, exits, vlan_errors: tables.vlan_errors })
     }
+}
+
+/// On a Node with unnumbered uplinks, its address is on a link that carries nothing.
+fn is_virtual(link: &Link) -> bool {
+    link.flags.contains(LinkFlags::Loopback) || link.kind == "dummy"
+}
+
+/// `--egress-interface`, or else the link with the Node's IP, or else that of its default route.
+fn find_main_uplink(network: &Network, node: &str, options: &GatewayOptions, orders: &DesiredState) -> Option<u32> {
+    if let Some(name) = &options.interface {
+        return network.link_named(name);
+    }
+    let own = orders.nodes.get(node)?.iter().find_map(|ip| network.theirs().find(|it| it.network.addr() == *ip))?;
+    let default = network.main_routes.iter().find(|it| it.destination.prefix_len() == 0);
+    if is_virtual(network.links.get(&own.link)?) { default.map(|it| it.link) } else { Some(own.link) }
 }
 
 fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders: &DesiredState) -> io::Result<Tunnel> {
@@ -74,8 +104,7 @@ fn wanted_tunnel(network: &Network, node: &str, options: &GatewayOptions, orders
     let found = listed.iter().find_map(|local| {
         let address = network.theirs().find(|it| it.network.addr() == *local)?;
         let link = network.links.get(&address.link)?;
-        // On a Node with unnumbered uplinks, the address is on a link that carries nothing.
-        let is_virtual = link.flags.contains(LinkFlags::Loopback) || link.kind == "dummy";
+        let is_virtual = is_virtual(link);
         let outward = network.main_routes.iter().filter(|it| is_virtual && it.destination.prefix_len() == 0);
         let least = outward.filter_map(|it| Some(network.links.get(&it.link)?.mtu)).min();
         Some((*local, least.unwrap_or(if is_virtual { link.mtu.min(ETH_DATA_LEN) } else { link.mtu })))
@@ -102,7 +131,13 @@ pub fn link_for(
     options: &GatewayOptions,
     address: IpAddr,
     gateway: Option<IpNet>,
+    vlan: Option<u16>,
 ) -> Result<u32, String> {
+    if let Some(id) = vlan {
+        let is_on_subnet = |link: u32| network.lan_of(address).is_some_and(|it| it.link == link);
+        let best = vlan::find_links(network, id).min_by_key(|link| !is_on_subnet(*link));
+        return best.ok_or_else(|| format!("no interface is in VLAN {id}"));
+    }
     match (network.lan_of(address), &options.interface) {
         (Some(near), _) => Ok(near.link),
         (None, Some(name)) => network.link_named(name).ok_or(format!("interface {name} does not exist")),
@@ -111,6 +146,11 @@ pub fn link_for(
              set the agent's --egress-route-link or --egress-interface"
         )),
     }
+}
+
+pub fn check_vlan(errors: &BTreeMap<u16, io::Error>, vlan: Option<u16>) -> Result<(), String> {
+    let failed = vlan.and_then(|id| errors.get_key_value(&id));
+    failed.map_or(Ok(()), |(id, error)| Err(format!("VLAN {id} has no link: {error}")))
 }
 
 /// Whether a route has destinations outside the cluster.
@@ -142,6 +182,7 @@ struct Tables<'a> {
     options: &'a GatewayOptions,
     /// The route link of a Node that advertises addresses, or why it is missing.
     route_link: Option<Result<u32, String>>,
+    vlan_errors: BTreeMap<u16, io::Error>,
     routes: Vec<Route>,
     rules: Vec<MarkRule>,
 }
@@ -158,7 +199,9 @@ impl Tables<'_> {
         if let Some(link) = self.route_link.clone().filter(|_| is_on_no_lan(network, address, gateway)) {
             return Ok(Exit { link: link?, way: RouteClass::DIRECT, is_routed: true });
         }
-        let link = link_for(network, self.options, address, gateway)?;
+        let vlan = vlan_id(assignment.vlan);
+        check_vlan(&self.vlan_errors, vlan)?;
+        let link = link_for(network, self.options, address, gateway, vlan)?;
         let Some(gateway) = gateway else { return Ok(Exit { link, way: RouteClass::DIRECT, is_routed: false }) };
         let way = self.way(link, gateway).ok_or("the agent's --mark-mask has too few bits for another gateway")?;
         self.fill(way, link, gateway)

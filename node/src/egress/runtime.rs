@@ -21,6 +21,9 @@ use super::standing::Standing;
 use super::state::State;
 use super::streams::Leader;
 
+/// After this time, an update of the data plane counts as hung.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The session's channels to the rest of the agent.
 pub struct Runtime {
     pub leaders: mpsc::Receiver<Leader>,
@@ -50,7 +53,10 @@ impl Runtime {
                 Some(next) = self.leaders.recv() => {
                     Input::Welcome(leader.insert(next).welcome, self.state.readings().routes.clone())
                 }
-                last_lease = &mut self.stop, if !self.stop.is_terminated() => Input::Stop(last_lease.unwrap_or_default()),
+                last_lease = &mut self.stop, if !self.stop.is_terminated() => {
+                    let may_keep_ips = !self.state.readings().lacks_restart_helper;
+                    Input::Stop(last_lease.ok().filter(|_| may_keep_ips).unwrap_or_default())
+                }
                 () = sleep_until(session.next_timer().into()) => {
                     self.peers.attach();
                     Input::Timer
@@ -82,7 +88,9 @@ impl Runtime {
     /// A thread that has exited is noticed by its other channel.
     fn execute_output(&mut self, output: Output, leader: &mut Option<Leader>) -> ControlFlow<()> {
         match output {
-            Output::Heartbeat(report) => {
+            Output::Heartbeat(mut report) => {
+                report.lacks_rules |=
+                    self.state.readings().updating_since.is_some_and(|it| it.elapsed() > UPDATE_TIMEOUT);
                 self.state.readings().trouble = Some(report.trouble.clone()).filter(|why| !why.is_empty());
                 if let Some(leader) = leader {
                     leader.send(*report);
@@ -102,7 +110,9 @@ impl Runtime {
             }
             Output::Extended => _ = self.state.extensions.inc(),
             Output::Lapsed => {
-                warn!("the lease expired; the kernel now drops packets from this Node's Egress IPs");
+                warn!(
+                    "the lease expired, or nftables was flushed; this Node's egress IPs are fenced until the next one"
+                );
                 self.state.lapses.inc();
             }
             Output::Exit { has_farewell } => {

@@ -23,6 +23,7 @@ pub struct State {
     pub(super) extensions: Counter,
     pub(super) lapses: Counter,
     repairs: Family<[(&'static str, &'static str); 1], Counter>,
+    connections: Family<[(&'static str, &'static str); 1], Counter>,
     steps: Family<[(&'static str, &'static str); 1], Histogram>,
     readings: Mutex<Readings>,
 }
@@ -46,6 +47,10 @@ pub(super) struct Readings {
     /// Packets that left while their Pod was unknown.
     pub unknown: u64,
     pub snat_failures: u64,
+    /// Set while the data plane writes a change.
+    pub updating_since: Option<Instant>,
+    /// Whether a router would drop the routes of hosted IPs while the agent restarts.
+    pub lacks_restart_helper: bool,
     /// The routes of selected Pods, for a new leader.
     pub routes: Vec<v1::PodRoute>,
 }
@@ -54,8 +59,12 @@ impl Default for State {
     fn default() -> State {
         let repairs = Family::default();
         drop(["addresses", "fence", "routes", "tables"].map(|what| repairs.get_or_create_owned(&[("what", what)])));
+        let connections = Family::default();
+        let steps = ["steered", "tunnelled", "arrived", "left", "answered"];
+        drop(steps.map(|step| connections.get_or_create_owned(&[("step", step)])));
         State {
             repairs,
+            connections,
             extensions: Counter::default(),
             pods: watch::Sender::new(None),
             renewals: Counter::default(),
@@ -80,6 +89,10 @@ impl State {
     pub(super) fn repaired(&self, what: &'static str) {
         warn!(what, "restored kernel state that another program had changed");
         self.repairs.get_or_create(&[("what", what)]).inc();
+    }
+
+    pub(super) fn count_connections(&self, step: &'static str, count: u64) {
+        self.connections.get_or_create(&[("step", step)]).inc_by(count);
     }
 
     /// Why the gateway is not ready.
@@ -116,6 +129,7 @@ impl State {
             "Repairs of kernel state that another program had changed",
             self.repairs.clone(),
         );
+        registry.register("egress_connections", "New connections by the step of their path", self.connections.clone());
         let help = "Packets that left the cluster before the agent knew their Pod's IP";
         registry.register("egress_unknown_pod_packets", help, ConstCounter::new(readings.unknown));
         registry.register("lease_lapses", "Leases that expired while this Node hosted Egress IPs", self.lapses.clone());

@@ -1,7 +1,7 @@
 //! Writes the tables of a plan, and reads their counters.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, ErrorKind};
 
 use super::checks::sysctl;
 use super::fence;
@@ -11,6 +11,9 @@ use super::state::State;
 use crate::netlink::conntrack;
 use crate::netlink::nft::{self, Present, Transaction};
 use crate::netlink::socket::Netlink;
+
+/// The kernel loads these on demand, unless they are built in.
+const MODULES: &str = "nf_tables nft_ct nft_nat nft_chain_nat nft_fib_inet nft_reject_inet nft_limit nft_meta_bridge";
 
 /// The data plane's part of the fence.
 pub fn fence_checks(netlink: &Netlink) -> io::Result<Present> {
@@ -46,17 +49,30 @@ pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &Clai
             None => transaction.remove_table(id),
         }
     }
-    transaction.commit(netlink).map(|()| was_missing)
+    match transaction.commit(netlink) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => {
+            Err(io::Error::other(format!("{error}: a kernel module may be missing: run `modprobe -a {MODULES}`")))
+        }
+        result => result.map(|()| was_missing),
+    }
+}
+
+/// Creates [`ruleset::nat_hooks`], for as long as this socket is open.
+pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
+    let mut transaction = Transaction::begin();
+    transaction.create_owned(&ruleset::nat_hooks());
+    transaction.commit(netlink)
 }
 
 pub fn count(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
     let (inet, bridge) = (nft::counters(netlink, INET)?, nft::counters(netlink, BRIDGE)?);
     let snat_failures = conntrack::insert_failures(netlink)?;
     let sent = plan.orders.assignments.iter().filter_map(|(address, assignment)| {
-        Some((*address, (assignment.egress.clone(), *inet.get(&ruleset::chain_of(*address))?)))
+        Some((*address, (assignment.egress.clone(), *inet.get(&ruleset::chain_of(*address))?.first()?)))
     });
-    let sum =
-        |chain, tables| [&inet, &bridge].iter().take(tables).filter_map(|it| it.get(chain)).map(|it| it.packets).sum();
+    let sum = |chain, tables| {
+        [&inet, &bridge].iter().take(tables).filter_map(|it| it.get(chain)?.first()).map(|it| it.packets).sum()
+    };
     // With br_netfilter, what passes the bridge's table also passes the other.
     let passing_tables = if sysctl("bridge/bridge-nf-call-iptables") == Some(1) { 1 } else { 2 };
     let mut readings = state.readings();

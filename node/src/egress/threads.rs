@@ -19,6 +19,7 @@ use super::runtime::Runtime;
 use super::session::Session;
 use super::state::State;
 use super::streams::open_streams;
+use super::traffic::spawn_monitor;
 use super::witness::Witness;
 use crate::controller::Controller;
 use crate::netlink::network::Network;
@@ -60,7 +61,10 @@ pub async fn run(
         claims,
         to_session,
     )?;
-    let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events))?;
+    let measured = to_plane.clone();
+    let measured = move |it| drop(measured.send(Event::Measured(Box::new(it))));
+    let monitor = spawn_monitor(controller.agent.node.clone(), state.clone(), measured)?;
+    let plane = thread::Builder::new().name("data-plane".to_owned()).spawn(move || plane.run(&events, &monitor))?;
     let ((tell_stop, told_stop), (tell_end, mut ended)) = (oneshot::channel(), oneshot::channel());
     let stop_plane = to_plane.clone();
     let session = async move {

@@ -13,7 +13,7 @@
 //! | `network` | the current links, addresses and routes |
 //! | `bridge_ports` | the ports by which a bridge leads to other machines |
 //! | `routing` | the agent's own addresses, routes and rules |
-//! | `tunnel` | the VXLAN link |
+//! | `links`, `tunnel`, `vlan` | the VXLAN link and the tagged links |
 //! | `route_link` | the link for addresses that are advertised as routes |
 //! | `neighbours` | a listener for ARP and NDP address claims |
 //! | `frames` | frames of the agent's own protocol |
@@ -23,6 +23,7 @@ pub mod bridge_ports;
 pub mod conntrack;
 pub mod frames;
 pub mod ip;
+mod links;
 pub mod monitor;
 pub mod neighbours;
 pub mod network;
@@ -34,6 +35,7 @@ pub mod routing;
 pub mod socket;
 pub mod tickle;
 pub mod tunnel;
+pub mod vlan;
 
 /// For fuzzing: reads a datagram with each of our own parsers of netlink replies, and counts what they recognise.
 pub fn parse_reply(datagram: &[u8]) -> std::io::Result<usize> {

@@ -22,9 +22,12 @@ pub(super) const ADDRESS_METRIC: u32 = 760_076;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
+const IFLA_LINK: u16 = 5;
 const IFLA_MASTER: u16 = 10;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_INFO_KIND: u16 = 1;
+const IFLA_INFO_DATA: u16 = 2;
+const IFLA_VLAN_ID: u16 = 1;
 const IFLA_IFALIAS: u16 = 20;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
@@ -44,6 +47,14 @@ pub struct Link {
     /// The bridge of which it is a port.
     pub master: Option<u32>,
     pub flags: LinkFlags,
+    pub vlan: Option<Vlan>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Vlan {
+    pub id: u16,
+    /// The link that carries the tagged frames.
+    pub trunk: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -66,6 +77,7 @@ pub struct Route {
 
 pub struct Network {
     pub links: BTreeMap<u32, Link>,
+    /// In the order in which the kernel tries them as a source.
     pub addresses: Vec<Address>,
     pub main_routes: Vec<Route>,
     pub our_routes: Vec<Route>,
@@ -117,9 +129,10 @@ impl Network {
         self.theirs().find(|it| it.network.contains(&address) && !is_local_bridge(it.link))
     }
 
-    /// The global addresses that the agent has put on links.
+    /// The egress IPs that the agent has put on links.
     pub fn ours(&self) -> impl Iterator<Item = &Address> {
-        self.addresses.iter().filter(|it| it.is_global && it.is_ours)
+        let is_of_tunnel = |it: &Address| matches!(it.network.addr(), IpAddr::V4(four) if four.is_link_local());
+        self.addresses.iter().filter(move |it| it.is_ours && !is_of_tunnel(it))
     }
 
     /// The global addresses that others have put on links.
@@ -144,8 +157,15 @@ fn link(payload: &[u8]) -> Option<(u32, Link)> {
         mtu: u32::from_ne_bytes(attributes.array(IFLA_MTU)?),
         master: attributes.array(IFLA_MASTER).map(u32::from_ne_bytes),
         flags: header.flags,
+        vlan: parse_vlan(attributes),
     };
     Some((header.index, link))
+}
+
+fn parse_vlan(link: Attributes) -> Option<Vlan> {
+    let info = link.get(IFLA_LINKINFO).filter(|it| it.text(IFLA_INFO_KIND).is_some_and(|kind| kind == "vlan"))?;
+    let id = u16::from_ne_bytes(info.get(IFLA_INFO_DATA)?.array(IFLA_VLAN_ID)?);
+    Some(Vlan { id, trunk: u32::from_ne_bytes(link.array(IFLA_LINK)?) })
 }
 
 fn address(payload: &[u8]) -> Option<Address> {

@@ -7,8 +7,9 @@ use std::io;
 
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage::{DelLink, NewLink, SetLink};
-use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo};
 
+use super::links::link_message;
 use super::network::{Link, Network};
 use super::socket::Netlink;
 
@@ -24,13 +25,13 @@ pub fn put(netlink: &Netlink, network: &mut Network, name: &str) -> io::Result<u
     let is_up = |name: &str| named(network, name).is_some_and(|link| link.flags.contains(LinkFlags::Up));
     let is_missing = named(network, name).is_none();
     if is_missing {
-        let peer = InfoData::Veth(InfoVeth::Peer(message(PEER, None)));
+        let peer = InfoData::Veth(InfoVeth::Peer(link_message(PEER, None)));
         let info = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Veth), LinkInfo::Data(peer)]);
-        let pair = NewLink(message(name, Some(info)));
+        let pair = NewLink(link_message(name, Some(info)));
         netlink.request(format!("creating the veth link {name}"), NLM_F_CREATE | NLM_F_EXCL, pair)?;
     }
     if is_missing || (named(network, PEER).is_some() && !(is_up(name) && is_up(PEER))) {
-        for mut end in [message(PEER, Some(LinkAttribute::IfAlias(name.to_owned()))), message(name, None)] {
+        for mut end in [link_message(PEER, Some(LinkAttribute::IfAlias(name.to_owned()))), link_message(name, None)] {
             let flags = LinkFlags::Up | LinkFlags::Noarp;
             (end.header.flags, end.header.change_mask) = (flags, flags);
             netlink.request(format!("opening {name}"), 0, SetLink(end))?;
@@ -43,7 +44,7 @@ pub fn put(netlink: &Netlink, network: &mut Network, name: &str) -> io::Result<u
 /// Removes the link if the agent has made it, and then reads `network` again.
 pub fn remove(netlink: &Netlink, network: &mut Network) -> io::Result<()> {
     if named(network, PEER).is_some() {
-        netlink.request(format!("removing {PEER}"), 0, DelLink(message(PEER, None)))?;
+        netlink.request(format!("removing {PEER}"), 0, DelLink(link_message(PEER, None)))?;
         *network = Network::read(netlink)?;
     }
     Ok(())
@@ -51,10 +52,4 @@ pub fn remove(netlink: &Netlink, network: &mut Network) -> io::Result<()> {
 
 fn named<'a>(network: &'a Network, name: &str) -> Option<&'a Link> {
     network.links.values().find(|link| link.name == name)
-}
-
-fn message(name: &str, attribute: Option<LinkAttribute>) -> LinkMessage {
-    let mut message = LinkMessage::default();
-    message.attributes = [LinkAttribute::IfName(name.to_owned())].into_iter().chain(attribute).collect();
-    message
 }

@@ -1,5 +1,6 @@
 //! The agent's own addresses, routes and rules.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
@@ -14,7 +15,7 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteScope, Rout
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage};
 
 use super::ip::Family;
-use super::network::{ADDRESS_METRIC, PROTOCOL, Route};
+use super::network::{ADDRESS_METRIC, Network, PROTOCOL, Route};
 use super::socket::{Attributes, Netlink};
 
 const FRA_IIFNAME: u16 = 3;
@@ -25,17 +26,51 @@ const FRA_FWMASK: u16 = 16;
 const FRA_PROTOCOL: u16 = 21;
 
 /// Adds or renews an address that the Node never chooses as its own source.
-pub fn put_address(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
-    put(netlink, link, address, seconds, AddressFlags::Nodad | AddressFlags::Noprefixroute)
+///
+/// For IPv6 it is enough that the address is deprecated. IPv4 falls back to a link's first global address, so ours must
+/// come after the Node's, or else have link scope. A smaller scope would not do everywhere: such addresses are listed
+/// first, where the kubelet and Calico would take them for the Node's.
+pub fn put_address(netlink: &Netlink, network: &Network, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
+    let mut message = address_message(link, address);
+    message.header.scope = match address {
+        IpAddr::V4(four) if four.is_link_local() => AddressScope::Host,
+        IpAddr::V4(_) if !ipv4_links(network).contains(&link) => AddressScope::Link,
+        _ => AddressScope::Universe,
+    };
+    put(netlink, message, address, seconds, AddressFlags::Nodad | AddressFlags::Noprefixroute)
 }
 
-/// The same for a routing daemon, which may ignore an address that asks for no prefix route.
+/// The addresses, with their links, whose position or scope is no longer what [`put_address`] would give them.
+pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
+    let (numbered, mut passed, mut misplaced) = (ipv4_links(network), BTreeSet::new(), BTreeSet::new());
+    for it in network.addresses.iter().filter(|it| it.network.addr().is_ipv4()) {
+        if !it.is_ours {
+            passed.extend(it.is_global.then_some(it.link));
+        } else if !passed.contains(&it.link) && (it.is_global || numbered.contains(&it.link)) {
+            misplaced.insert((it.network.addr(), it.link));
+        }
+    }
+    misplaced
+}
+
+/// The links on which the Node has an IPv4 address of its own.
+fn ipv4_links(network: &Network) -> BTreeSet<u32> {
+    network.theirs().filter(|it| it.network.addr().is_ipv4()).map(|it| it.link).collect()
+}
+
+/// Adds or renews an address for a routing daemon, which may ignore one that asks for no prefix route.
 pub fn put_advertised_address(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32) -> io::Result<()> {
-    put(netlink, link, address, seconds, AddressFlags::Nodad)
+    put(netlink, address_message(link, address), address, seconds, AddressFlags::Nodad)
 }
 
-fn put(netlink: &Netlink, link: u32, address: IpAddr, seconds: u32, flags: AddressFlags) -> io::Result<()> {
-    let (mut message, mut lifetimes) = (address_message(link, address), CacheInfo::default());
+fn put(
+    netlink: &Netlink,
+    mut message: AddressMessage,
+    address: IpAddr,
+    seconds: u32,
+    flags: AddressFlags,
+) -> io::Result<()> {
+    let mut lifetimes = CacheInfo::default();
     lifetimes.ifa_valid = seconds;
     message.attributes.extend([
         AddressAttribute::CacheInfo(lifetimes),
@@ -58,9 +93,6 @@ fn address_message(link: u32, address: IpAddr) -> AddressMessage {
     let (mut message, family) = (AddressMessage::default(), Family::of(address));
     (message.header.family, message.header.prefix_len) = (family.netlink(), family.pick(32, 128));
     message.header.index = link;
-    if matches!(address, IpAddr::V4(address) if address.is_link_local()) {
-        message.header.scope = AddressScope::Host;
-    }
     message.attributes.push(AddressAttribute::Local(address));
     message
 }

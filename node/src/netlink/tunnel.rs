@@ -7,24 +7,20 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelLink, DelNeighbour, GetNeighbour, NewLink, NewNeighbour, SetLink};
-use netlink_packet_route::link::{
-    AfSpecInet, AfSpecUnspec, InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
-};
+use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo};
 use netlink_packet_route::neighbour::{
     NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage, NeighbourState,
 };
 
 use super::ip::{Family, Mac, from_octets};
+use super::links::{has_loose_rp_filter, link_message, loose_rp_filter};
 use super::network::Network;
 use super::routing::put_address;
-use super::socket::{Attributes, Netlink, attribute, nested};
+use super::socket::{Attributes, Netlink};
 
 pub const NAME: &str = "holdfast0";
 /// `rp_filter` drops whatever comes in on a link without an address.
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 76, 1));
-const IFLA_INET_CONF: u16 = 1;
-const IPV4_DEVCONF_RP_FILTER: u16 = 8;
-const LOOSE: u32 = 2;
 const NDA_DST: u16 = 1;
 const NDA_LLADDR: u16 = 2;
 
@@ -58,21 +54,23 @@ impl Tunnel {
         if !network.links.values().any(|it| it.name == NAME && it.alias == alias && it.mac == Some(self.mac)) {
             remove(netlink, network)?;
             self.create(netlink)?;
-            netlink.request(format!("naming {NAME}"), 0, SetLink(message([LinkAttribute::IfAlias(alias)])))?;
+            netlink.request(
+                format!("naming {NAME}"),
+                0,
+                SetLink(link_message(NAME, [LinkAttribute::IfAlias(alias)])),
+            )?;
             *network = Network::read(netlink)?;
         }
         let index = network.link_named(NAME).ok_or_else(|| io::Error::other(format!("{NAME} was removed")))?;
-        let loose = nested(IFLA_INET_CONF, &[attribute(IPV4_DEVCONF_RP_FILTER, LOOSE.to_ne_bytes())]);
-        let loose = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet(vec![AfSpecInet::Other(loose)])]);
         let link = &network.links[&index];
-        if link.mtu != self.mtu || !link.flags.contains(LinkFlags::Up) || !is_loose() {
-            let mut message = message([LinkAttribute::Mtu(self.mtu), loose]);
+        if link.mtu != self.mtu || !link.flags.contains(LinkFlags::Up) || !has_loose_rp_filter(NAME) {
+            let mut message = link_message(NAME, [LinkAttribute::Mtu(self.mtu), loose_rp_filter()]);
             let flags = LinkFlags::Up | LinkFlags::Noarp;
             (message.header.flags, message.header.change_mask) = (flags, flags);
             netlink.request(format!("opening {NAME} on UDP port {}", self.port), 0, SetLink(message))?;
         }
         if !network.addresses.iter().any(|it| it.link == index && it.network.addr() == ADDRESS) {
-            put_address(netlink, index, ADDRESS, u32::MAX)?;
+            put_address(netlink, network, index, ADDRESS, u32::MAX)?;
         }
         self.set_peers(netlink, index).map(|()| index)
     }
@@ -84,7 +82,7 @@ impl Tunnel {
         };
         let vxlan = vec![InfoVxlan::Id(self.vni), InfoVxlan::Port(self.port), InfoVxlan::Learning(false), local];
         let info = vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(vxlan))];
-        let message = message([LinkAttribute::Address(self.mac.into()), LinkAttribute::LinkInfo(info)]);
+        let message = link_message(NAME, [LinkAttribute::Address(self.mac.into()), LinkAttribute::LinkInfo(info)]);
         netlink.request(format!("creating the VXLAN link {NAME}"), NLM_F_CREATE | NLM_F_EXCL, NewLink(message))
     }
 
@@ -120,17 +118,7 @@ impl Tunnel {
 }
 
 pub fn remove(netlink: &Netlink, network: &Network) -> io::Result<()> {
-    network.link_named(NAME).map_or(Ok(()), |_| netlink.request(format!("removing {NAME}"), 0, DelLink(message([]))))
-}
-
-/// A container may read this setting here, but has to write it by netlink.
-fn is_loose() -> bool {
-    let setting = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{NAME}/rp_filter"));
-    setting.is_ok_and(|text| text.trim().parse() == Ok(LOOSE))
-}
-
-fn message(attributes: impl IntoIterator<Item = LinkAttribute>) -> LinkMessage {
-    let mut message = LinkMessage::default();
-    message.attributes = [LinkAttribute::IfName(NAME.to_owned())].into_iter().chain(attributes).collect();
-    message
+    network
+        .link_named(NAME)
+        .map_or(Ok(()), |_| netlink.request(format!("removing {NAME}"), 0, DelLink(link_message(NAME, []))))
 }

@@ -637,6 +637,10 @@
       help: BGP sessions of all agents by state
       labels: {state: [established, down]}
       panel: BGP sessions
+    - name: gateway_traffic_faults
+      help: Egress IPs by their worst measured fault, as in the condition TrafficPasses
+      labels: {reason: [NoRules, Dropped, Misdirected, PortsExhausted, AgentMissing, Filtered, Unanswered]}
+      panel: Traffic faults
     - name: gateway_failover_blocked
       help: 1 on the leader while too few witnesses respond for any egress IP to fail over
       panel: Failover blocked
@@ -662,6 +666,23 @@
       shown_by:
         holdfast_gateway_addresses{state="blocked"}: [0, 1]
         holdfast_gateway_addresses{state="realised"}: [3, 2]
+    - name: HoldfastEgressTrafficLost
+      severity: critical
+      expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"NoRules|Dropped|Misdirected"}) > 0
+      for: 1m
+      summary: "The connections of {{ $value }} egress IP(s) do not pass."
+      remedy: "`kubectl holdfast egress list` says on which Node they stop, and at which step."
+      shown_by:
+        holdfast_gateway_traffic_faults{reason="Dropped"}: [0, 1]
+        holdfast_gateway_traffic_faults{reason="Unanswered"}: [2, 2]
+    - name: HoldfastEgressTrafficDegraded
+      severity: warning
+      expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"PortsExhausted|AgentMissing|Filtered|Unanswered"}) > 0
+      for: 10m
+      summary: "Some connections of {{ $value }} egress IP(s) fail."
+      remedy: Read the Egress's TrafficPasses condition. The cause may be a server, a NetworkPolicy or one busy Pod.
+      shown_by:
+        holdfast_gateway_traffic_faults{reason="Unanswered"}: [0, 1]
     - name: HoldfastEgressPending
       severity: warning
       expr: max by (namespace) (holdfast_gateway_addresses{state="pending"}) > 0
@@ -719,9 +740,13 @@
       help: Bytes sent from an egress IP
       labels: {egress: [], address: []}
       panel: Egress throughput
+    - name: agent_egress_connections_total
+      help: New connections at each step of their path. The Pod's Node counts the first two, and the Egress Node the others
+      labels: {step: [steered, tunnelled, arrived, left, answered]}
+      panel: New connections
     - name: agent_egress_dropped_packets_total
       help: Packets dropped to keep them from leaving with the wrong source IP
-      labels: {reason: [unplaced, unknown, stray]}
+      labels: {reason: [unplaced, unknown, stray, misdirected]}
       panel: Dropped packets
     - name: agent_egress_unknown_pod_packets_total
       help: Packets that left the cluster without egress SNAT because the agent did not know their Pod yet
@@ -767,6 +792,6 @@
       for: 10m
       summary: SNAT fails for new connections on the Node of {{ $labels.pod }}, probably from source port exhaustion.
       remedy: >-
-        Find the busiest Egress on that Node. Make its Pods reuse connections, or split them across several Egresses.
+        `kubectl holdfast egress list` names the Egress and its busiest Pod. Make that Pod reuse connections.
       shown_by:
         holdfast_agent_snat_failures_total: [1, 60]

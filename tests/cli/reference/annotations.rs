@@ -19,7 +19,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-const ALL: [Annotation; 20] = [
+const ALL: [Annotation; 21] = [
     Annotation {
         name: annotations::POOLS,
         objects: "Pod template, Pod, Namespace",
@@ -135,7 +135,7 @@ const ALL: [Annotation; 20] = [
     Annotation {
         name: annotations::DESTINATIONS,
         objects: "Egress",
-        text: "With the [egress gateway](../egress-gateway.md#destinations), the CIDRs to which the Egress applies, \
+        text: "With the [egress gateway](egress-gateway.md#destinations), the CIDRs to which the Egress applies, \
                comma-separated.",
         default: "all destinations",
         fallback: REFUSED,
@@ -150,8 +150,15 @@ const ALL: [Annotation; 20] = [
     Annotation {
         name: annotations::BALANCE,
         objects: "Egress",
-        text: "[Which of its IPs](../egress-gateway.md#several-ips) a Pod uses: `first`, `spread` or `zone`.",
+        text: "[Which of its IPs](egress-gateway.md#several-ips) a Pod uses: `first`, `spread` or `zone`.",
         default: "`first`",
+        fallback: REFUSED,
+    },
+    Annotation {
+        name: annotations::SOURCE_PORTS,
+        objects: "Egress",
+        text: "With `keep`, its Pods keep their [source ports](egress-gateway.md#source-ports), as IKE needs.",
+        default: "`block`",
         fallback: REFUSED,
     },
     Annotation {

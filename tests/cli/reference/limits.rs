@@ -55,7 +55,7 @@ fn the_page_is_current() {
         ("`egressIPs` or `externalIPPools` of an Egress", grouped(crds::EGRESS_ITEMS_MAX)),
         ("Destinations of an Egress, and excluded destinations", grouped(annotations::DESTINATIONS_MAX)),
         ("Egress IPs assigned to one Node (`node.antrea.io/max-egress-ips`)", grouped(CAPACITY_MAX)),
-        ("Pods of one egress IP that get their own SNAT port block", grouped(1_u32 << PORT_DEPTH_MAX)),
+        ("Pods of one egress IP that get their own SNAT port block", grouped(1_u32 << (PORT_DEPTH_MAX - 1))),
         ("Conntrack entries handed over in one planned move", private("node/src/egress/hand_over.rs", "HANDED_MAX")),
         ("An agent's lease or restart lease", format!("{} minutes", LEASE_MAX.as_secs() / 60)),
         ("Moves in one `holdfast rebalance`", private("statemachine/src/ledger/nodes.rs", "MAX_MOVES")),

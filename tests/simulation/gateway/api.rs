@@ -70,7 +70,7 @@ impl Api {
         let pod = |(number, node, ip)| {
             let address = IpAddr::from([10, number, ip, self.generations[usize::from(ip)]]);
             let (uid, egress) = (address.to_string().into(), Some(self.egress_name(ip)));
-            (address, PodAddress { node, uid, egress, by_destination: std::iter::empty().collect(), is_orphan: false })
+            (address, PodAddress { node, uid, egress, ..PodAddress::default() })
         };
         pods.map(pod).collect()
     }
@@ -85,7 +85,15 @@ impl Api {
         }
         let nodes = self.list_nodes().map(|(number, name, it)| {
             let addresses = vec![[172, 16, 0, number].into()];
-            (name, ClusterNode { addresses, leaving: it.is_cordoned, cordoned: it.is_cordoned })
+            (
+                name,
+                ClusterNode {
+                    addresses,
+                    leaving: it.is_cordoned,
+                    cordoned: it.is_cordoned,
+                    calico_addresses: Vec::new(),
+                },
+            )
         });
         let cluster = Some(Cluster { nodes: nodes.collect(), ..Cluster::default() });
         Update { whole: known.is_none(), pods: pods.into_iter().collect(), cluster, awaited: Vec::new() }

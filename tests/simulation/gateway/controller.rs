@@ -216,6 +216,7 @@ impl Controller {
                     leader.proposals.push_back((due, (rows, *action)));
                 }
                 Output::Status(status) => api.status = status,
+                Output::Notice(_) => {}
                 Output::FailoverBlocker(why) => self.failover_blocker = why,
             }
         }

@@ -31,6 +31,10 @@ pub enum ConditionType {
     Supported,
     /// Whether every peer of a BGPPolicy has a password.
     Authenticated,
+    /// Present only while the agents find that new connections of an Egress fail.
+    TrafficPasses,
+    /// Present only while another BGP daemon keeps a speaker from its session.
+    SessionsAllowed,
 }
 
 impl fmt::Display for ConditionType {
@@ -104,6 +108,22 @@ reasons! {
     NO_PASSWORD = "NoPassword";
     /// The Secret of BGP passwords cannot be read.
     SECRET_UNREADABLE = "SecretUnreadable";
+    /// A Node's own BGP daemon peers with a router of a BGPPolicy.
+    OTHER_DAEMON = "OtherDaemon";
+    /// A Node with selected Pods cannot write its nftables rules.
+    NO_RULES = "NoRules";
+    /// Connections stop on the Egress Node, or between the Nodes.
+    DROPPED = "Dropped";
+    /// Replies arrive at a Node that does not host the IP.
+    MISDIRECTED = "Misdirected";
+    /// An egress IP has no source port left for a server.
+    PORTS_EXHAUSTED = "PortsExhausted";
+    /// A ready Node has selected Pods, and no agent.
+    AGENT_MISSING = "AgentMissing";
+    /// Connections stop on their Pod's Node.
+    FILTERED = "Filtered";
+    /// Connections leave, and get no answer.
+    UNANSWERED = "Unanswered";
 }
 
 impl From<&Waiting> for ConditionReason {

@@ -80,7 +80,7 @@ conditions:
     status: "True"
     reason: InForce
     meaning: >-
-      The message shows the destinations and the balance that are in effect. Without these annotations the condition
+      The message shows the destinations, balance and source ports that are in effect. Without these annotations the condition
       is absent.
   - condition: Steered
     object: Egress
@@ -88,6 +88,48 @@ conditions:
     reason: NoGateway
     meaning: The Egress has a destinations or balance annotation, which only the egress gateway implements.
     remedy: Enable the [egress gateway](../egress-gateway.md), or remove the annotations.
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: NoRules
+    meaning: A Node cannot write its nftables rules, so its Pods may leave with its IP. `IPAssigned` is false too.
+    remedy: The message has the kernel's error.
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: Dropped
+    meaning: New connections stop on the Egress Node, or between the Nodes. `IPAssigned` is false too.
+    remedy: Add the [firewall rules](egress-gateway.md#firewalls).
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: Misdirected
+    meaning: Replies arrive at another Node than the Egress Node. `IPAssigned` is false too.
+    remedy: Make [each Node advertise only its own IPs](../bgp.md#use-the-nodes-own-daemon).
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: PortsExhausted
+    meaning: An egress IP has no source port left for a server. The message names the busiest Pod.
+    remedy: Make that Pod reuse connections, or give it its own Egress.
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: AgentMissing
+    meaning: A ready Node has selected Pods but no agent, so they may leave with its IP.
+    remedy: Run the agent there. This is normal for a moment after a Node fails.
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: Filtered
+    meaning: New connections stop on their Pods' Node.
+    remedy: Unless a NetworkPolicy is meant to deny them, add the [firewall rules](egress-gateway.md#firewalls).
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
+    reason: Unanswered
+    meaning: New connections leave, but none is answered. The condition is absent while no fault is measured.
+    remedy: Check the server, the firewalls on the way, and the route back to the egress IP.
   - condition: SpecWritten
     object: Egress
     status: "False"
@@ -199,6 +241,12 @@ conditions:
     reason: OlderPolicy
     meaning: An older BGPPolicy takes precedence on some selected Nodes. The condition is absent otherwise.
     remedy: If that is unintended, narrow the `nodeSelector` of one of them.
+  - condition: SessionsAllowed
+    object: BGPPolicy
+    status: "False"
+    reason: OtherDaemon
+    meaning: A Node's own BGP daemon peers with the same router, so the speaker does not. The condition is absent otherwise.
+    remedy: Advertise [through that daemon](../bgp.md#use-the-nodes-own-daemon).
 
 waiting:
   - reason: UnknownPool
@@ -435,7 +483,7 @@ events:
   - reason: NodeMisconfigured
     type: Warning
     object: Node
-    meaning: A [node check](../cni-ipam.md#node-checks) fails, so the agent is not ready.
+    meaning: A [node check](../cni-ipam.md#node-checks) fails, so the agent is not ready, or the egress gateway warns.
     remedy: The message names the remedy.
   - reason: CapacityClamped
     type: Warning

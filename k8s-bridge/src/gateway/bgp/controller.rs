@@ -79,7 +79,7 @@ impl BgpController {
         secret_name: &str,
         reports: watch::Sender<Vec<PolicyReport>>,
     ) {
-        let mut needs_reports = false;
+        let (mut needs_reports, mut conflicts) = (false, self.view.bgp_conflicts.subscribe());
         loop {
             let mut batch = Vec::new();
             tokio::select! {
@@ -90,6 +90,7 @@ impl BgpController {
                     self.note_policies(policies.borrow_and_update().clone());
                     needs_reports = true;
                 }
+                Ok(()) = conflicts.changed() => needs_reports = true,
                 Ok(()) = secret.changed() => {
                     self.note_secret(&secret.borrow_and_update());
                     needs_reports = true;
@@ -108,7 +109,7 @@ impl BgpController {
             if was_asked && std::mem::take(&mut needs_reports) {
                 let state = SecretState { name: secret_name, failure: self.secret_failure.as_deref() };
                 let all = objects.values().filter_map(|object| PolicyReport::new(object, &self.index, &state));
-                reports.send_replace(all.collect());
+                reports.send_replace(all.map(|it| it.with_conflicts(&conflicts.borrow())).collect());
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::translate;
 
 /// Stands for a 4-byte ASN in 2-byte fields (RFC 6793), so no speaker may have it.
 const AS_TRANS: u32 = 23_456;
-/// The hold time that the agent's speaker offers, in seconds.
+/// The least hold time that BGP allows, and the default.
 const HOLD_SECONDS: u32 = 3;
 
 /// A BGPPolicy, as far as it can be read.
@@ -49,11 +49,16 @@ impl Policy {
             _ => false,
         });
         reader.note_unsupported("spec.advertisements", &spec["advertisements"], |field, _| field == "egress");
+        let (selector, local_asn) =
+            (reader.selector(&spec["nodeSelector"]), reader.asn("spec.localASN", &spec["localASN"]));
+        let mut peers = reader.peers(&spec["bgpPeers"]);
+        // The API server fills in a TTL of 1, but an iBGP peer such as a route reflector may be any number of hops away.
+        peers.iter_mut().filter(|it| it.asn == local_asn && it.ttl == 1).for_each(|it| it.ttl = u8::MAX.into());
         Policy {
             created: object.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second()),
-            selector: reader.selector(&spec["nodeSelector"]),
-            local_asn: reader.asn("spec.localASN", &spec["localASN"]),
-            peers: reader.peers(&spec["bgpPeers"]),
+            selector,
+            local_asn,
+            peers,
             advertises_egress: spec["advertisements"]["egress"].is_object(),
             problems: reader.problems,
             unsupported: reader.unsupported,
@@ -128,12 +133,13 @@ impl Reader {
     }
 
     fn peer(&mut self, at: &str, peer: &Value) -> Option<BgpPeer> {
+        let hold_seconds = u16::deserialize(&peer["holdTimeSeconds"]).map_or(0, u32::from).max(HOLD_SECONDS);
         self.note_unsupported(at, peer, |field, value| match field {
             "address" | "port" | "asn" | "multihopTTL" => true,
             // The API server fills in this default.
             "gracefulRestartTimeSeconds" => *value == RESTART_SECONDS,
-            "holdTimeSeconds" => *value == HOLD_SECONDS,
-            "keepaliveTimeSeconds" => *value == HOLD_SECONDS / 3,
+            "holdTimeSeconds" => *value == hold_seconds,
+            "keepaliveTimeSeconds" => *value == hold_seconds / 3,
             "bfd" => value["enabled"].as_bool() == Some(false),
             _ => false,
         });
@@ -146,7 +152,7 @@ impl Reader {
             let allowed = "a unicast IPv4 or IPv6 address; IPv6 link-local peers are not supported";
             self.refuse(&format!("{at}.address"), &peer["address"], allowed);
         }
-        Some(BgpPeer { address: address?, port, asn, ttl, password: None })
+        Some(BgpPeer { address: address?, port, asn, ttl, hold_seconds, password: None })
     }
 }
 

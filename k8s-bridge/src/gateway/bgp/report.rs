@@ -10,10 +10,11 @@ use super::index::PolicyIndex;
 use super::passwords::{PASSWORD_MAX, Passwords, key_of};
 use super::policy::Policy;
 use crate::diagnostics::reasons::{ConditionReason, ConditionType, EventReason};
+use crate::gateway::view::BgpConflicts;
 
 /// The most items that a message names.
 const NAMED_MAX: usize = 10;
-const LIMITS: &str = "the speaker advertises only egress IPs, accepts no connections, uses a hold time of 3 s, and \
+const LIMITS: &str = "the speaker advertises only egress IPs, accepts no connections, needs a hold timer, and \
                       takes its graceful restart time from the agent's --restart-lease";
 
 /// One condition.
@@ -72,6 +73,20 @@ impl PolicyReport {
             verdicts.push(Verdict::bad(kind, reason, EventReason::NotFullyApplied, message));
         }
         Some(PolicyReport { object: object.clone(), verdicts, selected, effective })
+    }
+
+    /// Adds the Nodes on which another daemon has a session that the policy asks for.
+    pub fn with_conflicts(mut self, conflicts: &BgpConflicts) -> PolicyReport {
+        if let Some(nodes) = conflicts.get(self.object.name_any().as_str()) {
+            let message = format!(
+                "another BGP daemon peers with the same router on {}, so the speaker does not connect there: advertise \
+                 through that daemon with --egress-route-link",
+                named(nodes, ", ")
+            );
+            let (kind, reason) = (ConditionType::SessionsAllowed, ConditionReason::OTHER_DAEMON);
+            self.verdicts.push(Verdict::bad(kind, reason, EventReason::NotFullyApplied, message));
+        }
+        self
     }
 
     /// `status`. A condition whose status stays the same keeps its time, so a new leader writes nothing.

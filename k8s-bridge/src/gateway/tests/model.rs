@@ -121,7 +121,8 @@ impl Model {
         owners.extend(self.attached.clone());
         let named = owners.into_iter().filter_map(|(address, uid)| {
             let egress = self.selecting(&uid, true)?.into_iter().chain(self.selecting(&uid, false)?).next();
-            Some((address, PodAddress { node: self.pods[&uid].0.node.clone(), uid, egress, ..PodAddress::default() }))
+            let RunningPod { node, namespace, name, .. } = self.pods[&uid].0.clone();
+            Some((address, PodAddress { node, name: Some((namespace, name)), uid, egress, ..PodAddress::default() }))
         });
         named.collect()
     }

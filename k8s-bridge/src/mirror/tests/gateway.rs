@@ -24,7 +24,13 @@ fn placed() -> Fixture {
 
 fn publish(fixture: &Fixture, term: u64, state: Realised) {
     let key = ("web".into(), "1.1.1.2".parse().expect("is an address"));
-    fixture.gateway.publish(term, BTreeMap::from([(key, Realisation { since: term * 1_000, state })]));
+    fixture.gateway.publish(
+        term,
+        BTreeMap::from([(
+            key,
+            Realisation { since: term * 1_000, state, faults: Vec::new(), withdrawals: Vec::new() },
+        )]),
+    );
 }
 
 fn on(node: &str) -> Realised {

@@ -3,17 +3,29 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, LocalOut, PreRouting};
+use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRouting};
 
-use super::{INET, KNOWN, NEW, ORIGINAL, SELECTED, SYN, TCP_FLAGS, both};
+use super::measure::COUNT_REPLY;
+use super::{ACK, ASSURED, INET, KNOWN, NEW, ORIGINAL, RELATED, REPLY, SELECTED, SYN, TCP_FLAGS, both};
 use crate::egress::plan::Plan;
 use crate::netlink::conntrack::{TCP, UDP};
 use crate::netlink::ip::Family;
-use crate::netlink::nft::Field::{self, Destination, Source};
-use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
-use crate::netlink::tunnel;
+use crate::netlink::nft::Field::{self, Destination, Initiator, Source};
+use crate::netlink::nft::{Hook, Rule, SetKind, Table, TableId, Value};
+use crate::netlink::{tunnel, vlan};
 
 const RESETTING: &str = "resetting";
+/// The set of the egress IPs whose replies have come to this Node by mistake, and the chain that drops those.
+pub const MISDIRECTED: &str = "misdirected";
+pub const MISDIRECTED_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A table that only keeps conntrack and NAT hooked through an `nft flush ruleset`. Without them, the Node would answer
+/// the replies to its egress IPs with resets.
+pub fn nat_hooks() -> Table {
+    let mut table = Table::new(TableId(INET.0, "holdfast-hooks"));
+    table.chain("nat", Some(Hook::Snat(i32::MAX)), [Rule::any().has_any_of(Field::State, NEW)]);
+    table
+}
 
 /// The Pods that get a TCP reset, for a moment, on each connection that conntrack does not know.
 pub fn resetting(pods: impl IntoIterator<Item = IpAddr>) -> Table {
@@ -33,15 +45,30 @@ impl Plan<'_> {
         let held = both(|rule| rule.within(Destination, "held").goto("inbound"));
         // What still comes from outside for an address that has moved on is not forwarded.
         table.networks("fenced", &self.fenced());
-        let former = both(|rule| rule.within(Destination, "fenced").outside(Source, "internal").goto("inbound"));
+        let former = both(|rule| rule.within(Destination, "fenced").outside(Source, "internal").goto("not-held"));
+        table.map(MISDIRECTED, SetKind::Dynamic, []);
+        let scan = Rule::any().l4proto(TCP).has_none_of(TCP_FLAGS, ACK).discard();
+        let note = both(|rule| rule.insert(Destination, MISDIRECTED, Some(MISDIRECTED_TIMEOUT)));
+        let rules = [Rule::any().jump("allowed-icmp"), scan].into_iter().chain(note);
+        table.chain("not-held", None, rules.chain([Rule::any().goto(MISDIRECTED)]));
+        // The agent's VLAN links must not open the Node to those networks, nor to their router advertisements.
+        let vlans = self.network.links.values().filter(|link| vlan::is_ours(link));
+        let vlans = vlans.map(|link| Rule::any().iifname(&link.name).goto("inbound"));
         table.map(RESETTING, SetKind::Dynamic, []);
         let mid_stream = |rule: Rule| rule.has_any_of(Field::State, NEW).l4proto(TCP).has_none_of(TCP_FLAGS, SYN);
         let resets = both(|rule| mid_stream(rule).within(Source, RESETTING).reset());
-        let usual = [Rule::any().has_any_of(Field::State, KNOWN).accept(), self.vxlan(Rule::any()).accept()];
-        table.chain("guard", Some(Hook::Filter(PreRouting, -110)), [usual, held, former, resets].concat());
-        let mut allowed = vec![icmp(Family::V4, 8)];
-        allowed.extend([128, 135, 136].map(|kind| icmp(Family::V6, kind)));
-        table.chain("inbound", None, allowed.into_iter().map(Rule::accept).chain([Rule::any().discard()]));
+        let usual = [
+            Rule::any().has_any_of(Field::Status, ASSURED).accept(),
+            self.vxlan(Rule::any()).accept(),
+            Rule::any().is(Field::Direction, REPLY).goto(COUNT_REPLY),
+            Rule::any().has_any_of(Field::State, KNOWN).accept(),
+        ];
+        let rules = usual.into_iter().chain(held).chain(former).chain(vlans).chain(resets);
+        table.chain("guard", Some(Hook::Filter(PreRouting, -110)), rules);
+        // Echo, MLD queries and NDP.
+        let allowed = [icmp(Family::V4, 8)].into_iter().chain([128, 130, 135, 136].map(|kind| icmp(Family::V6, kind)));
+        table.chain("allowed-icmp", None, allowed.map(Rule::accept));
+        table.chain("inbound", None, [Rule::any().jump("allowed-icmp"), Rule::any().discard()]);
 
         // Only Nodes may send into the tunnel, and not their Pods, which a masquerade would make look like them.
         // Its packets stay tracked, although that is slower, because host firewalls allow ports in the state NEW.
@@ -64,8 +91,20 @@ impl Plan<'_> {
         // Conntrack would take a tickle for a new connection, and NAT would give it another port.
         let is_tickle = |rule: Rule| rule.l4proto(TCP).is(Field::Transport(4, 8), [0; 8]);
         let tickles = [SELECTED, RESETTING].map(|set| both(|rule| is_tickle(rule).within(Destination, set).notrack()));
+        // The Node's own errors about a tunnelled connection, such as "fragmentation needed", pass no prerouting.
+        let errors = both(|rule| {
+            let is_error = rule.has_any_of(Field::State, RELATED).is(Field::Direction, REPLY);
+            let to_guest = is_error.within(Initiator, "remote").outside(Field::Server, "internal");
+            to_guest.set_mark(u32::MAX, self.options.icmp_error_mark()).goto("icmp-error")
+        });
+        // An error after SNAT comes from the egress IP, which the Pod's Node would not let onto its bridge.
+        let sources = self.node_ips().map(|own| {
+            let family = Family::of(own);
+            Rule::ip(family).l4proto(family.pick(1, 58)).within(Source, "held").set_icmp_source(own)
+        });
+        table.chain("icmp-error", None, sources);
         // UDP, and so the tunnel, needs none of these.
         let rules = [Rule::any().l4proto(UDP).accept()].into_iter().chain(redirects).chain(tickles.concat());
-        table.chain("raw-output", Some(Hook::Filter(LocalOut, -300)), rules);
+        table.chain("raw-output", Some(Hook::Reroute(-300)), rules.chain(errors));
     }
 }

@@ -5,7 +5,9 @@
 //! | `dispatch` | choose a chain by Pod and destination |
 //! | `marks` | borrow a packet's mark for the routing decision |
 //! | `unknown` | hold, drop or count the packets of unknown Pods |
+//! | `measure` | count new connections along their path |
 //! | `steer` | choose the route of a packet |
+//! | `ports` | choose source ports |
 //! | `snat` | apply SNAT, and check the result |
 //! | `guard` | protect Egress IPs and the tunnel, and reset connections |
 //! | `links` | set the MAC addresses of frames in the tunnel and on a Linux bridge |
@@ -14,6 +16,8 @@ mod dispatch;
 mod guard;
 mod links;
 mod marks;
+mod measure;
+mod ports;
 mod snat;
 mod steer;
 mod unknown;
@@ -24,7 +28,9 @@ use std::net::IpAddr;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use self::dispatch::LEFT_ALONE;
-pub use self::guard::resetting;
+pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, nat_hooks, resetting};
+pub use self::measure::{BGP_ROUTERS, PathId};
+pub use self::ports::is_block_full;
 pub use self::unknown::{HOLD, ON_HOLD, PASSED, SEEN, held, seen};
 use super::fence;
 use super::plan::Plan;
@@ -38,7 +44,7 @@ pub const INET: TableId = TableId(NetfilterProtoFamily::Inet, "holdfast");
 pub const BRIDGE: TableId = TableId(NetfilterProtoFamily::Bridge, "holdfast");
 pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 /// The chains that count and drop. Each is named for its reason.
-pub const DROPS: [&str; 3] = ["unplaced", "unknown", "stray"];
+pub const DROPS: [&str; 4] = ["unplaced", "unknown", "stray", MISDIRECTED];
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
 pub const SELECTED: &str = "selected";
 /// The map of this Node's selected Pods that says which of their traffic must leave from an Egress IP.
@@ -47,19 +53,23 @@ const VERIFIED: &str = "verified";
 /// For some Pods, the destinations to which an Egress applies.
 pub type Claimed = BTreeMap<IpAddr, Ranges<bool>>;
 
-/// Bits of `ct state`: new, established or related, and invalid or untracked.
+/// Bits of `ct state`: new, related, established or related, and invalid or untracked.
 const NEW: [u8; 4] = 0b1000u32.to_ne_bytes();
+const RELATED: [u8; 4] = 0b100u32.to_ne_bytes();
 const KNOWN: [u8; 4] = 0b110u32.to_ne_bytes();
 const UNTRACKED: [u8; 4] = 0b100_0001u32.to_ne_bytes();
 /// Bits of `ct status`.
+const ASSURED: [u8; 4] = 0x4u32.to_ne_bytes();
+const CONFIRMED: [u8; 4] = 0x8u32.to_ne_bytes();
 const SNAT: [u8; 4] = 0x10u32.to_ne_bytes();
 const DNAT: [u8; 4] = 0x20u32.to_ne_bytes();
 /// Values of `ct direction`.
 const ORIGINAL: [u8; 1] = [0];
 const REPLY: [u8; 1] = [1];
-/// The flags of TCP, and the one that opens a connection.
+/// The flags of TCP, and two of them.
 const TCP_FLAGS: Field = Field::Transport(13, 1);
 const SYN: [u8; 1] = [2];
+const ACK: [u8; 1] = [0x10];
 
 /// The chain that counts what leaves from an address.
 pub fn chain_of(address: IpAddr) -> String {
@@ -96,6 +106,7 @@ impl Plan<'_> {
         self.exempt_chain(&mut table);
         self.marks(&mut table);
         self.steer(&mut table, tunnel_mtu);
+        self.add_counters(&mut table);
         self.snat(&mut table);
         self.guard(&mut table);
         table

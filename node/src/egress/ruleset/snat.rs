@@ -1,72 +1,62 @@
 //! Postrouting: SNAT, and a final check that no selected Pod's packet leaves with the wrong source.
-//!
-//! A Pod's own Node maps its source ports into the Pod's port block, and the Egress Node preserves them. After a
-//! failover, the next Egress Node therefore gives each connection the same port, without any state from the last one.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_api::gateway::SourcePorts;
+use holdfast_api::gateway::SHARED_BLOCK;
 use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
-use super::{REPLY, VERIFIED, both};
+use super::measure::{COUNT_SENT, note_bgp_connections};
+use super::ports::Translation;
+use super::{NEW, REPLY, VERIFIED, both};
 use crate::egress::fence;
-use crate::egress::plan::{Path, Plan, Pod, Verdict};
-use crate::netlink::conntrack::{TCP, UDP};
+use crate::egress::plan::{Path, Plan, Pod, PortBlocks, Verdict};
 use crate::netlink::ip::{Family, Networks};
 use crate::netlink::nft::Field::{self, Destination, Initiator, Source, Translated};
 use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
 
-/// The bits that no port below 1024 has.
-const UNPRIVILEGED: [u8; 2] = (!1023u16).to_be_bytes();
-
-/// The source that a connection gets on this Node, and its port block. With block 0 it keeps its port.
-type Translation = (IpAddr, u32);
-
-fn chain_of_translation((source, block): Translation) -> String {
-    format!("snat-{source}-{block}").replace(':', ".")
-}
-
-fn snat_into((source, block): Translation) -> Vec<Rule> {
-    let rule = || Rule::ip(Family::of(source));
-    let Some(SourcePorts { privileged, unprivileged }) = SourcePorts::of(block) else {
-        return vec![rule().snat(source, None)];
-    };
-    let is_privileged = |protocol| rule().l4proto(protocol).has_none_of(Field::Transport(0, 2), UNPRIVILEGED);
-    let low = [TCP, UDP].map(|protocol| is_privileged(protocol).snat(source, Some(&privileged)));
-    low.into_iter().chain([rule().snat(source, Some(&unprivileged))]).collect()
+fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Translation> {
+    match path.verdict {
+        Verdict::Snat(source) if pod.is_local => Some(Translation::Local(source, path.ports)),
+        Verdict::Snat(source) => Some(Translation::Remote(source, path.ports.shared)),
+        // The first NAT of a connection counts. So this one keeps the CNI's masquerade, at 100, away.
+        Verdict::Tunnel if pod.is_local => {
+            let shared = if path.ports.shared == 0 { 0 } else { SHARED_BLOCK };
+            Some(Translation::Local(address, PortBlocks { shared, ..path.ports }))
+        }
+        _ => None,
+    }
 }
 
 impl Plan<'_> {
-    fn translation(&self, address: IpAddr, pod: &Pod, path: &Path) -> Option<Translation> {
-        let block = if pod.is_local && !self.options.keeps_source_ports { path.port_block } else { 0 };
-        match path.verdict {
-            Verdict::Snat(source) => Some((source, block)),
-            // The first NAT of a connection counts. So this one keeps the CNI's masquerade, at 100, away.
-            Verdict::Tunnel if pod.is_local => Some((address, block)),
-            _ => None,
-        }
-    }
-
     pub(super) fn snat(&self, table: &mut Table) {
         let selected: Vec<_> = self.local_pods().filter(|(_, pod)| pod.is_selected()).collect();
         let mut translations = BTreeSet::<Translation>::new();
         for (map, pods) in [("pod-snat", &selected), ("guest-snat", &self.guests().collect::<Vec<_>>())] {
             let mut chains = Vec::new();
             for &(address, pod) in pods {
-                let of_pod = pod.paths.map(|path| self.translation(address, pod, path));
+                let of_pod = pod.paths.map(|path| choose_translation(address, pod, path));
                 translations.extend(of_pod.values().flatten().copied());
-                chains.push((address, of_pod.map(|it| it.map_or_else(|| LEFT_ALONE.to_owned(), chain_of_translation))));
+                chains.push((
+                    address,
+                    of_pod.map(|it| it.map_or_else(|| LEFT_ALONE.to_owned(), Translation::chain_name)),
+                ));
             }
             dispatch(table, map, Destination, chains);
         }
         for translation in translations {
-            table.chain(&chain_of_translation(translation), None, snat_into(translation));
+            translation.add_chain(table);
         }
-        let mut rules = both(|rule| rule.iifname(tunnel::NAME).vmap(Source, "guest-snat")).to_vec();
-        rules.push(Rule::any().jump("exempt"));
+        self.add_full_blocks(table);
+        let from_guest = |rule: Rule| rule.iifname(tunnel::NAME);
+        let mut rules = vec![from_guest(Rule::any()).jump(COUNT_SENT)];
+        rules.extend(both(|rule| from_guest(rule).vmap(Source, "guest-snat")));
+        rules.extend(note_bgp_connections(table));
+        // The kernel may choose an egress IP as the Node's own source, for a moment or for want of another.
+        rules.extend(self.node_ips().map(|own| Rule::ip(Family::of(own)).within(Source, "held").snat(own, None)));
+        rules.extend([Rule::any().jump("exempt"), Rule::any().jump(COUNT_SENT)]);
         rules.extend(both(|rule| rule.vmap(Source, "pod-snat")));
         table.chain("translate", Some(Hook::Snat(99)), rules);
 
@@ -89,6 +79,8 @@ impl Plan<'_> {
         for pod in [Initiator, Source] {
             rules.extend(both(|rule| rule.vmap(pod, VERIFIED)));
         }
+        // Another program has masqueraded this to an egress IP.
+        rules.extend(both(|rule| rule.has_any_of(Field::State, NEW).within(Source, "held").goto("stray")));
         table.chain("verify", Some(Hook::Filter(PostRouting, 110)), rules);
         table.chain("from-local", None, [Rule::any().jump("exempt"), Rule::any().goto("leaving")]);
         let mut rules = both(|rule| rule.outside(Source, "carried").goto("stray")).to_vec();

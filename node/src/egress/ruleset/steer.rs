@@ -3,7 +3,8 @@
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
-use super::{DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
+use super::measure::COUNT;
+use super::{ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED, both, chain_of};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::conntrack::TCP;
@@ -17,6 +18,10 @@ const RTN_LOCAL: u32 = 2;
 
 fn syn(rule: Rule) -> Rule {
     rule.l4proto(TCP).has_any_of(TCP_FLAGS, SYN)
+}
+
+fn if_opening(rule: Rule) -> Rule {
+    rule.has_none_of(Field::Status, ASSURED).goto("opening")
 }
 
 impl Plan<'_> {
@@ -47,7 +52,7 @@ impl Plan<'_> {
         rules.extend(both(|rule| rule.within(Source, "internal").goto("unknown-source")));
         table.chain("steer", Some(Hook::Filter(PreRouting, self.options.hook_priority)), rules);
         self.unknown_sources(table, |rule| rule.has_any_of(Field::State, NEW));
-        let to_tunnel = self.route_by(RouteClass::TUNNEL).into_iter().chain([syn(Rule::any()).goto("clamp")]);
+        let to_tunnel = self.route_by(RouteClass::TUNNEL).into_iter().chain([if_opening(Rule::any())]);
         table.chain("to-tunnel", None, to_tunnel);
 
         let remote = both(|rule| rule.within(Translated, "carried").within(Destination, "remote").goto("to-tunnel"));
@@ -67,6 +72,11 @@ impl Plan<'_> {
             Some(syn(Rule::ip(family)).clamp_segment(size))
         };
         table.chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
+        table.chain(
+            "opening",
+            None,
+            [Rule::any().has_none_of(Field::Status, CONFIRMED).jump(COUNT), Rule::any().goto("clamp")],
+        );
         self.exit_chains(table);
     }
 
@@ -108,7 +118,7 @@ impl Plan<'_> {
                 let unrouted = from_bridge(Rule::ip(Family::of(*address))).outside(Source, "bridged");
                 rules.push(unrouted.has_none_of(Field::Status, DNAT).jump("may-be-bridged"));
             }
-            rules.push(syn(Rule::any().counter()).goto("clamp"));
+            rules.push(if_opening(Rule::any().counter()));
             table.chain(&chain_of(*address), None, rules);
         }
     }

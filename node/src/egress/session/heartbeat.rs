@@ -71,6 +71,6 @@ impl Session {
             report.route_digests = self.route_digests.as_ref().filter(|it| it.by_address.len() <= DIGESTS_MAX).cloned();
             report.topology_digests = self.topology.digests();
         }
-        Some(v1::NodeReport { witness: Some(witness), ..report })
+        Some(v1::NodeReport { witness: Some(witness), supports_vlans: true, ..report })
     }
 }

@@ -11,8 +11,8 @@ use crate::egress::desired_state::Pool;
 fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
     for (address, gateway, setting, expected) in [
         ("10.88.200.1", None, ("ipv4/conf/all/rp_filter", 1), None),
-        ("172.30.0.9", None, ("ipv4/conf/second/rp_filter", 2), None),
-        ("172.30.0.9", None, ("ipv4/conf/all/rp_filter", 1), Some("set net.ipv4.conf.second.rp_filter=2")),
+        ("172.30.0.9", None, ("ipv4/conf/eth0.30/rp_filter", 2), None),
+        ("172.30.0.9", None, ("ipv4/conf/all/rp_filter", 1), Some("set net.ipv4.conf.eth0/30.rp_filter=2")),
         ("10.88.200.1", None, ("ipv4/conf/all/forwarding", 0), Some("set net.ipv4.conf.all.forwarding=1")),
         ("10.88.200.1", None, ("ipv4/conf/eth0/forwarding", 0), Some("forwarding is off on eth0")),
         ("10.88.200.1", None, ("ipv6/conf/all/forwarding", 0), None),
@@ -25,18 +25,20 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
         ("172.31.0.9", None, ("", 0), Some("the interface lan has no carrier")),
     ] {
         let mut node = Node::routed();
-        node.link(7, "second", "", &["172.30.0.2/24"]);
+        node.link(7, "eth0.30", "", &["172.30.0.2/24"]);
         // The bridge has a carrier, and its only port has none.
         node.link(8, "lan", "bridge", &["172.31.0.2/24"]);
         node.link(9, "port", "", &[]);
         node.network.links.entry(9).and_modify(|port| (port.master, port.flags) = (Some(8), LinkFlags::Up));
-        let pool = Pool { name: "p".to_owned(), addresses: vec![ip(address)], gateway: gateway.map(cidr) };
+        let pool = Pool { name: "p".to_owned(), addresses: vec![ip(address)], gateway: gateway.map(cidr), vlan: None };
         node.desired.named_pools.push(pool);
         let settings = Settings {
             sysctl: &|name| (name == setting.0).then_some(setting.1),
             has_strict_firewalld: setting.0 == "firewalld",
             silent_gateways: &["198.51.100.1".to_owned()],
             advertising: Advertising::default(),
+            tunnel_error: None,
+            vlan_errors: &[].into(),
         };
         let why = node.plan().health("here", &settings).unserved_pools.remove("p");
         assert_eq!(why.is_some(), expected.is_some(), "{address} with {setting:?}: {why:?}");
@@ -56,11 +58,18 @@ fn a_pool_on_no_lan_is_routed_and_needs_a_route_and_a_session() {
     ] {
         let mut node = Node::routed();
         node.link(7, "bgp0", "veth", &[]);
-        let pool = Pool { name: "p".to_owned(), addresses: vec![ip(address)], gateway: gateway.map(cidr) };
+        let pool = Pool { name: "p".to_owned(), addresses: vec![ip(address)], gateway: gateway.map(cidr), vlan: None };
         node.desired.named_pools.push(pool);
         let faults = [(!has_session).then(|| "no session".to_owned()), None];
-        let advertising = Advertising { link: Some(link.to_owned()), faults, peers: Vec::new() };
-        let settings = Settings { sysctl: &|_| None, has_strict_firewalld: false, silent_gateways: &[], advertising };
+        let advertising = Advertising { link: Some(link.to_owned()), faults, ..Advertising::default() };
+        let settings = Settings {
+            sysctl: &|_| None,
+            has_strict_firewalld: false,
+            silent_gateways: &[],
+            advertising,
+            tunnel_error: None,
+            vlan_errors: &[].into(),
+        };
         let mut health = node.plan().health("here", &settings);
         let why = health.unserved_pools.remove("p");
         assert_eq!(

@@ -97,6 +97,7 @@ impl Node {
             mac,
             mtu: 1500,
             master: None,
+            vlan: None,
             flags: LinkFlags::Up | LinkFlags::LowerUp,
         };
         self.network.links.insert(index, link);
@@ -139,6 +140,7 @@ impl Node {
             selected: egress.is_some(),
             source: source.to_owned(),
             port_block: if egress.is_some() { 9 } else { 0 },
+            shared_block: if egress.is_some() { 6 } else { 0 },
             egress_node: egress_node.to_owned(),
             ..v1::PodRoute::default()
         };
@@ -155,6 +157,7 @@ impl Node {
             egress_node: egress_node.to_owned(),
             realised: true,
             port_block: 8,
+            shared_block: 0,
         };
         self.desired.routes.get_mut(&ip(pod)).expect("the Pod was added").by_destination.push(route);
     }

@@ -24,7 +24,7 @@ struct Node {
 fn links() -> BTreeMap<u32, Link> {
     let link = |name: &str, kind: &str, master| {
         let (name, kind, alias) = (name.to_owned(), kind.to_owned(), String::new());
-        Link { name, kind, alias, mac: None, mtu: 1500, master, flags: LinkFlags::Up }
+        Link { vlan: None, name, kind, alias, mac: None, mtu: 1500, master, flags: LinkFlags::Up }
     };
     let with_uplink = [link("pods", "bridge", None), link("eth0", "", Some(1))];
     let without = [link("island", "bridge", None), link("veth1a2b3c4d", "veth", Some(3))];

@@ -187,14 +187,16 @@ fn expression<'a>(rule: Attributes<'a>, name: &str) -> Option<Attributes<'a>> {
     expressions.find(|it| it.text(NFTA_EXPR_NAME).is_some_and(|found| found == name))?.get(NFTA_EXPR_DATA)
 }
 
-/// The counter of each chain that has one.
-pub fn counters(netlink: &Netlink, table: TableId) -> io::Result<BTreeMap<String, Count>> {
+/// The counters of each chain that has any, in the order of its rules.
+pub fn counters(netlink: &Netlink, table: TableId) -> io::Result<BTreeMap<String, Vec<Count>>> {
     let counted = rules(netlink, table, |rule| {
         let counter = expression(rule, "counter")?;
         let number = |kind| counter.array(kind).map(u64::from_be_bytes);
         Some(Count { packets: number(NFTA_COUNTER_PACKETS)?, bytes: number(NFTA_COUNTER_BYTES)? })
     });
-    Ok(counted?.into_iter().collect())
+    let mut by_chain = BTreeMap::<_, Vec<_>>::new();
+    counted?.into_iter().for_each(|(chain, count)| by_chain.entry(chain).or_default().push(count));
+    Ok(by_chain)
 }
 
 fn rules<T>(netlink: &Netlink, table: TableId, read: impl Fn(Attributes) -> Option<T>) -> io::Result<Vec<(String, T)>> {

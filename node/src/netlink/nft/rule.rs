@@ -12,11 +12,13 @@ use netlink_packet_netfilter::nftables::{
 
 use super::table::timeout_millis;
 use crate::netlink::ip::{Family, Mac, octets};
-use crate::netlink::socket::{attribute, encoded};
+use crate::netlink::socket::{attribute, encoded, nested};
 
 const REGISTER: Register = Register::Reg1;
 /// The same register, where an attribute is a plain number.
 const NFT_REG_1: u32 = 1;
+/// Its first four bytes. A concatenation continues in the registers that follow.
+const NFT_REG32_00: u32 = 8;
 const NFT_DYNSET_OP_UPDATE: u32 = 1;
 const NFT_DYNSET_OP_DELETE: u32 = 2;
 
@@ -37,6 +39,10 @@ pub enum Field {
     Asked,
     /// `ct reply ip daddr`: the source that the other end sees.
     Translated,
+    /// `ct reply ip saddr`: the destination after DNAT.
+    Server,
+    /// `ip saddr . ip daddr . th dport`.
+    Flow,
     /// `ct state`, `ct status` and `ct direction`.
     State,
     Status,
@@ -96,6 +102,12 @@ impl Rule {
         self.load(field).compare(Operator::NotEqual, value)
     }
 
+    /// `th sport FIRST-LAST`.
+    pub fn has_source_port(self, ports: &RangeInclusive<u16>) -> Rule {
+        let rule = self.load(Field::Transport(0, 2)).compare(Operator::GreatherThanEqual, ports.start().to_be_bytes());
+        rule.compare(Operator::LessThanEqual, ports.end().to_be_bytes())
+    }
+
     pub fn has_none_of<const N: usize>(self, field: Field, bits: [u8; N]) -> Rule {
         self.load(field).bits(bits, [0; N]).compare(Operator::Equal, [0; N])
     }
@@ -121,6 +133,17 @@ impl Rule {
     pub fn insert(self, field: Field, set: &str, timeout: Option<Duration>) -> Rule {
         let timeout = timeout.map(|time| attribute(6, timeout_millis(time).to_be_bytes()));
         self.load(field).dynset(NFT_DYNSET_OP_UPDATE, set, timeout)
+    }
+
+    /// `update @SET { FIELD timeout TIME limit rate over RATE/hour burst BURST packets }`: a token bucket for each key.
+    pub fn exceeds_meter(self, field: Field, set: &str, per_hour: u32, burst: u32) -> Rule {
+        let (rate, hour) = (attribute(1, u64::from(per_hour).to_be_bytes()), attribute(2, 3_600u64.to_be_bytes()));
+        // The last two mean "packets" and "over".
+        let limit = nested(2, &[rate, hour, number(3, burst), number(4, 0), number(5, 1)]);
+        // An element expires once its bucket is full again.
+        let timeout = timeout_millis(Duration::from_hours(1) * burst / per_hour);
+        let options = [attribute(6, timeout.to_be_bytes()), nested(7, &[attribute(1, "limit\0"), limit])];
+        self.load(field).dynset(NFT_DYNSET_OP_UPDATE, set, options)
     }
 
     /// `delete @SET { FIELD }`.
@@ -170,6 +193,16 @@ impl Rule {
     /// `ether daddr set MAC`.
     pub fn send_to(self, mac: Mac) -> Rule {
         self.immediate(REGISTER, DataAttribute::Value(mac.into())).store_destination_mac()
+    }
+
+    /// `ip saddr set ADDRESS`, for ICMP. Only the checksum of IPv6's ICMP covers the address.
+    pub fn set_icmp_source(self, address: IpAddr) -> Rule {
+        let family = self.family();
+        // The base, offset, length and register; and the checksum's type and offset, or its flag "pseudo-header".
+        let mut store =
+            vec![number(2, 1), number(3, family.pick(12, 8)), number(4, family.width()), number(5, NFT_REG_1)];
+        store.extend(family.pick(vec![number(6, 1), number(7, 10)], vec![number(8, 1)]));
+        self.immediate(REGISTER, DataAttribute::Value(octets(address))).other("payload", store)
     }
 
     /// `tcp option maxseg size set SIZE`, which never raises it.
@@ -248,10 +281,11 @@ impl Rule {
     }
 
     fn load(self, field: Field) -> Rule {
-        let payload = |base, offset, length| {
-            let register = Payload::DestinationRegister(REGISTER);
+        let payload_to = |register, base, offset, length| {
+            let register = Payload::DestinationRegister(register);
             Expressions::Payload(vec![register, Payload::Base(base), Payload::Offset(offset), Payload::Len(length)])
         };
+        let payload = |base, offset, length| payload_to(REGISTER, base, offset, length);
         // The register, a key of `enum nft_ct_keys`, and the direction.
         let ct = |key, direction: Option<u8>| {
             let attributes = [number(1, NFT_REG_1), number(2, key)].into_iter();
@@ -266,6 +300,13 @@ impl Rule {
             Field::Initiator => ct(self.family().pick(19, 21), Some(0)),
             Field::Asked => ct(self.family().pick(20, 22), Some(0)),
             Field::Translated => ct(self.family().pick(20, 22), Some(1)),
+            Field::Server => ct(self.family().pick(19, 21), Some(1)),
+            Field::Flow => {
+                let family = self.family();
+                let after = |addresses: u32| Register::from(NFT_REG32_00 + addresses * family.width() / 4);
+                let destination = payload_to(after(1), 1, family.pick(16, 24), family.width());
+                return self.load(Field::Source).then(destination).then(payload_to(after(2), 2, 2, 2));
+            }
             Field::State => ct(0, None),
             Field::Status => ct(2, None),
             Field::ConnectionId(other) => return self.then(ct(23, None)).bits([0xff; 4], other.to_be_bytes()),
@@ -302,9 +343,9 @@ impl Rule {
         self.then(Expressions::Lookup(vec![Lookup::Set(set), Lookup::SourceRegister(REGISTER), how]))
     }
 
-    fn dynset(self, operation: u32, set: &str, timeout: Option<DefaultNla>) -> Rule {
+    fn dynset(self, operation: u32, set: &str, options: impl IntoIterator<Item = DefaultNla>) -> Rule {
         let attributes = [attribute(1, self.set_name(set) + "\0"), number(3, operation), number(4, NFT_REG_1)];
-        self.other("dynset", attributes.into_iter().chain(timeout).collect())
+        self.other("dynset", attributes.into_iter().chain(options).collect())
     }
 
     fn store(self, key: MetaKey) -> Rule {

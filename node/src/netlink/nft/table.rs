@@ -1,7 +1,7 @@
 //! The desired state of an nftables table.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::{InetHookNumber, NfTablesMessage};
@@ -50,6 +50,9 @@ pub enum SetKind {
     Intervals,
     /// Rules fill it, and its elements may expire. They are neither read nor compared.
     Dynamic,
+    /// Like `Plain` and `Dynamic`, but each key is a source IP, a destination IP and a destination port.
+    Flows,
+    DynamicFlows,
     ToMac,
     ToChain,
     /// Intervals without gaps. Only their starts are elements here, since each is also the end of the one before.
@@ -68,6 +71,8 @@ pub struct Set {
 pub enum Hook {
     Filter(InetHookNumber, i32),
     Snat(i32),
+    /// The Node's own packets, which are routed again if their mark changes.
+    Reroute(i32),
     /// Whatever is sent on this link.
     Egress(String),
 }
@@ -112,8 +117,18 @@ impl Table {
 
     /// A map for each family.
     pub fn map(&mut self, name: &str, kind: SetKind, elements: impl IntoIterator<Item = (IpAddr, Value)>) {
-        let elements = elements.into_iter().map(|(address, value)| (octets(address), value));
-        let (v4, v6) = elements.partition(|(key, _)| key.len() == 4);
+        self.add_sets(name, kind, elements.into_iter().map(|(address, value)| (octets(address), value)));
+    }
+
+    /// A set of clients with their servers, for each family.
+    pub fn flows(&mut self, name: &str, flows: impl Iterator<Item = (IpAddr, SocketAddr)>) {
+        let padded = |port: u16| [port.to_be_bytes(), [0; 2]].concat();
+        let keys = flows.map(|(client, server)| [octets(client), octets(server.ip()), padded(server.port())].concat());
+        self.add_sets(name, SetKind::Flows, keys.map(|key| (key, Value::None)));
+    }
+
+    fn add_sets(&mut self, name: &str, kind: SetKind, elements: impl Iterator<Item = (Vec<u8>, Value)>) {
+        let (v4, v6) = elements.partition(|(key, _)| key.len() < 16);
         for (family, elements) in [(Family::V4, v4), (Family::V6, v6)] {
             self.sets.insert(set_name(name, family), Set { family: Some(family), kind, elements });
         }

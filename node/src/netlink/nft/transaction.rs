@@ -6,7 +6,7 @@ use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
     self as nft, ChainAttribute, ChainMessage, DataAttribute, DevHookNumber, InetHookNumber, ListAttribute,
     NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetElementAttribute, SetElementFlags, SetElementList,
-    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableMessage, Verdict,
+    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableFlags, TableMessage, Verdict,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
@@ -22,6 +22,7 @@ const ELEMENTS_MAX: usize = 256;
 const IPV4: (u32, u32) = (7, 4);
 const IPV6: (u32, u32) = (8, 16);
 const MAC: (u32, u32) = (9, 6);
+const PORT: (u32, u32) = (13, 4);
 const MARK: (u32, u32) = (19, 4);
 const VERDICT: (u32, u32) = (0xffff_ff00, 16);
 
@@ -95,6 +96,17 @@ impl Transaction {
         self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table(wanted.id)));
         wanted.chains.iter().for_each(|(name, chain)| self.add_chain(wanted.id, name, chain));
         wanted.sets.iter().for_each(|(name, set)| self.add_set(wanted.id, name, set));
+    }
+
+    /// Creates a table without sets that no other process can change or flush. It is deleted when the socket closes.
+    pub fn create_owned(&mut self, wanted: &Table) {
+        let mut message = table(wanted.id);
+        message.attributes.push(TableAttribute::Flags(TableFlags::Owner));
+        self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(message));
+        for (name, chain) in &wanted.chains {
+            self.add_chain(wanted.id, name, chain);
+            self.replace_rules(wanted.id, name, &chain.rules);
+        }
     }
 
     /// Removes all elements of a set of numbers.
@@ -172,11 +184,15 @@ impl Transaction {
     }
 
     fn add_set(&mut self, id: TableId, name: &str, set: &Set) {
-        let key = set.family.map_or(MARK, |family| family.pick(IPV4, IPV6));
+        let mut key = set.family.map_or(MARK, |family| family.pick(IPV4, IPV6));
+        if matches!(set.kind, SetKind::Flows | SetKind::DynamicFlows) {
+            // Each part of a concatenation has six bits of its type.
+            key = ((key.0 << 12) | (key.0 << 6) | PORT.0, 2 * key.1 + PORT.1);
+        }
         let (flags, data) = match set.kind {
-            SetKind::Plain => (SetFlags::empty(), None),
+            SetKind::Plain | SetKind::Flows => (SetFlags::empty(), None),
             SetKind::Intervals => (SetFlags::Interval, None),
-            SetKind::Dynamic => (SetFlags::Timeout | SetFlags::Eval, None),
+            SetKind::Dynamic | SetKind::DynamicFlows => (SetFlags::Timeout | SetFlags::Eval, None),
             SetKind::ToMac => (SetFlags::Map, Some(MAC)),
             SetKind::ToChain => (SetFlags::Map, Some(VERDICT)),
             SetKind::RangesToChain => (SetFlags::Map | SetFlags::Interval, Some(VERDICT)),
@@ -203,6 +219,7 @@ impl Transaction {
             let (kind, number, priority, link) = match hook {
                 Hook::Filter(number, priority) => ("filter", (*number).into(), *priority, None),
                 Hook::Snat(priority) => ("nat", InetHookNumber::PostRouting.into(), *priority, None),
+                Hook::Reroute(priority) => ("route", InetHookNumber::LocalOut.into(), *priority, None),
                 // It comes last, so that it sees what others have made of the packet.
                 Hook::Egress(link) => ("filter", DevHookNumber::Egress.into(), i32::MAX, Some(link.clone())),
             };

@@ -1,0 +1,214 @@
+//! Joins the agents' measurements, and finds where the connections of each egress IP stop.
+//!
+//! These faults move no IP. They depend on what Pods send, so a tenant could otherwise drive an IP from Node to Node.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1::traffic_report::{Exhaustion, Stall, Step};
+use holdfast_api::v1::{NodeReport, TrafficReport};
+use holdfast_bridge::gateway::TrafficFault;
+use holdfast_statemachine::Name;
+
+use crate::routes::Routes;
+
+/// How long a report must be missing before that counts. Two agents notice the same stall up to three samples apart.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(7);
+/// The most Nodes without an agent whose Pods are looked up.
+const AGENTLESS_MAX: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fault {
+    pub kind: TrafficFault,
+    pub message: String,
+    /// The Node to look at.
+    pub node: Name,
+    /// The Node whose Pods are affected, unless all are.
+    pub pod_node: Option<Name>,
+}
+
+#[derive(Default)]
+pub struct Traffic {
+    /// The reports that list any fault.
+    reports: BTreeMap<Name, TrafficReport>,
+    /// The Nodes that would list every stall.
+    complete: HashSet<Name>,
+    /// The Nodes that cannot write their rules, with the error.
+    rule_errors: BTreeMap<Name, String>,
+    /// Since when a Node has had no agent, or has had a stall for an IP that the Egress Node does not confirm.
+    suspected: HashMap<(Name, Option<IpAddr>), Instant>,
+    faults: BTreeMap<IpAddr, BTreeSet<Fault>>,
+}
+
+impl Traffic {
+    pub fn handle_report(&mut self, node: &Name, report: &mut NodeReport) {
+        let traffic = report.traffic.take().unwrap_or_default();
+        _ = if traffic.is_complete { self.complete.insert(node.clone()) } else { self.complete.remove(node) };
+        self.reports.remove(node);
+        if !(traffic.stalls.is_empty() && traffic.misdirected.is_empty() && traffic.exhausted.is_empty()) {
+            self.reports.insert(node.clone(), traffic);
+        }
+        self.rule_errors.remove(node);
+        // An agent that cannot even write its fence has no lease, and so gets no routes.
+        if report.lacks_rules || (report.lease == 0 && !report.trouble.is_empty()) {
+            let error =
+                if report.trouble.is_empty() { "the kernel does not finish the update" } else { &report.trouble };
+            self.rule_errors.insert(node.clone(), error.to_owned());
+        }
+    }
+
+    pub fn retain_nodes(&mut self, is_reporting: impl Fn(&Name) -> bool) {
+        self.reports.retain(|node, _| is_reporting(node));
+        self.complete.retain(&is_reporting);
+        self.rule_errors.retain(|node, _| is_reporting(node));
+    }
+
+    /// Returns whether the faults have changed. `hosts` has the Node of each hosted IP.
+    pub fn update_faults<'a>(
+        &mut self,
+        hosts: &HashMap<IpAddr, &Name>,
+        agentless: impl Iterator<Item = &'a Name>,
+        routes: &Routes,
+        now: Instant,
+    ) -> bool {
+        let mut suspected = HashMap::new();
+        let mut has_lasted = |key: (Name, Option<IpAddr>)| {
+            let since = self.suspected.get(&key).copied().unwrap_or(now);
+            suspected.insert(key, since);
+            now >= since + REPORT_DELAY_MAX
+        };
+        let mut faults = BTreeMap::<_, BTreeSet<_>>::new();
+        let agentless = agentless.filter(|node| routes.ips_used_on(node).next().is_some()).take(AGENTLESS_MAX);
+        let agentless = agentless.filter(|node| has_lasted(((*node).clone(), None))).map(|node| (node, None));
+        for (node, error) in agentless.chain(self.rule_errors.iter().map(|(node, error)| (node, Some(error)))) {
+            let fault = describe_missing_rules(node, error);
+            routes.ips_used_on(node).for_each(|address| _ = faults.entry(address).or_default().insert(fault.clone()));
+        }
+        let find_host = |address: &str| hosts.get_key_value(&address.parse().ok()?).map(|(ip, host)| (*ip, *host));
+        for (node, report) in &self.reports {
+            for stall in &report.stalls {
+                let Some((address, host)) = find_host(&stall.address).filter(|(_, it)| ***it == *stall.egress_node)
+                else {
+                    continue;
+                };
+                // A Node is believed only about its own traffic.
+                let fault = if node == host {
+                    Some(self.explain_at_host(stall))
+                } else if **node == *stall.pod_node && routes.ips_used_on(node).any(|it| it == address) {
+                    self.explain_at_source(stall, || has_lasted((node.clone(), Some(address))))
+                } else {
+                    None
+                };
+                faults.entry(address).or_default().extend(fault);
+            }
+            for it in &report.exhausted {
+                if let Some((address, _)) = find_host(&it.address).filter(|(_, host)| *host == node) {
+                    faults.entry(address).or_default().insert(describe_exhaustion(node, it, routes));
+                }
+            }
+        }
+        self.suspected = suspected;
+        std::mem::replace(&mut self.faults, faults) != self.faults
+    }
+
+    /// The fault behind a stall on the Egress Node.
+    fn explain_at_host(&self, stall: &Stall) -> Fault {
+        let Stall { address, pod_node, egress_node: host, .. } = stall;
+        let receiver = self.reports.iter().find(|(node, it)| ***node != **host && it.misdirected.contains(address));
+        let (kind, message) = match (stall.step(), receiver) {
+            (Step::Sent, _) if pod_node == host => return describe_filtered(stall),
+            (Step::Sent, _) => (
+                TrafficFault::Dropped,
+                format!(
+                    "new connections arrive on Node {host} from the tunnel, but do not leave by its uplink: check its \
+                     routes, and let its firewall forward from holdfast0"
+                ),
+            ),
+            (_, Some((other, _))) => (
+                TrafficFault::Misdirected,
+                format!(
+                    "connections leave Node {host}, but the replies arrive on Node {other}: check the router's route to {address}"
+                ),
+            ),
+            (_, None) => (
+                TrafficFault::Unanswered,
+                format!(
+                    "new connections leave Node {host}, but get no answer: the server may be down, or a firewall or \
+                     router does not know {address}"
+                ),
+            ),
+        };
+        Fault { kind, message, node: host.into(), pod_node: Some(pod_node.into()) }
+    }
+
+    /// The fault behind a stall on the Pods' Node, unless the Egress Node's report explains it.
+    fn explain_at_source(&self, stall: &Stall, has_lasted: impl FnOnce() -> bool) -> Option<Fault> {
+        let Stall { address, pod_node, egress_node: host, .. } = stall;
+        if stall.step() == Step::Sent {
+            return Some(describe_filtered(stall));
+        }
+        let mut of_host = self.reports.get(host.as_str()).into_iter().flat_map(|it| &it.stalls);
+        if of_host.any(|it| (&it.address, &it.pod_node) == (address, pod_node)) {
+            return None;
+        }
+        let (kind, outcome) = if stall.is_sustained && self.complete.contains(host.as_str()) && has_lasted() {
+            (
+                TrafficFault::Dropped,
+                "they or their replies are lost between the two: let both firewalls pass holdfast0 in both directions",
+            )
+        } else {
+            (TrafficFault::Unanswered, "get no answer")
+        };
+        let message = format!("new connections enter the tunnel from Node {pod_node} to Node {host}, but {outcome}");
+        Some(Fault { kind, message, node: pod_node.into(), pod_node: Some(pod_node.into()) })
+    }
+
+    /// The faults of an egress IP, the worst first.
+    pub fn faults_of(&self, address: IpAddr) -> impl Iterator<Item = &Fault> {
+        self.faults.get(&address).into_iter().flatten()
+    }
+
+    pub fn rule_error(&self, node: &str) -> Option<&String> {
+        self.rule_errors.get(node)
+    }
+
+    pub fn warnings_by_node(&self) -> BTreeMap<Name, BTreeSet<String>> {
+        let mut warnings = BTreeMap::<_, BTreeSet<_>>::new();
+        // A Node's trouble is shown already.
+        for fault in self.faults.values().flatten().filter(|it| it.kind != TrafficFault::NoRules) {
+            warnings.entry(fault.node.clone()).or_default().insert(fault.message.clone());
+        }
+        for (node, address) in self.reports.iter().filter_map(|(node, it)| Some((node, it.misdirected.first()?))) {
+            let warning = format!("drops replies to {address}, which it does not host: check the router's route");
+            warnings.entry(node.clone()).or_default().insert(warning);
+        }
+        warnings
+    }
+}
+
+fn describe_filtered(Stall { pod_node, .. }: &Stall) -> Fault {
+    let message = format!(
+        "new connections of Pods on Node {pod_node} are steered, but do not leave that Node: a NetworkPolicy, its \
+         firewall or a missing route drops them"
+    );
+    Fault { kind: TrafficFault::Filtered, message, node: pod_node.into(), pod_node: Some(pod_node.into()) }
+}
+
+fn describe_missing_rules(node: &Name, error: Option<&String>) -> Fault {
+    let (kind, cause) = match error {
+        Some(error) => (TrafficFault::NoRules, format!("cannot write its rules: {error}")),
+        None => (TrafficFault::AgentMissing, "is not connected".to_owned()),
+    };
+    let message = format!("Pods on Node {node} may leave with the Node's IP, because its agent {cause}");
+    Fault { kind, message, node: node.clone(), pod_node: Some(node.clone()) }
+}
+
+fn describe_exhaustion(node: &Name, Exhaustion { address, server, pod }: &Exhaustion, routes: &Routes) -> Fault {
+    let name = pod.parse().ok().and_then(|it| routes.pod_name(it));
+    let message = format!(
+        "{address} has no shared source port left for {server}: Pod {} uses the most",
+        name.as_ref().unwrap_or(pod)
+    );
+    Fault { kind: TrafficFault::PortsExhausted, message, node: node.clone(), pod_node: None }
+}

@@ -1,0 +1,87 @@
+//! Counts new connections where they enter this Node, where they leave it, and when they are answered.
+//!
+//! The packets of established connections reach none of these rules: they pass no NAT chain, and the other chains
+//! branch here only until conntrack calls a connection assured.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use netlink_packet_netfilter::nftables::MetaKey;
+
+use super::dispatch::{LEFT_ALONE, dispatch};
+use super::{REPLY, both};
+use crate::bgp;
+use crate::egress::fence;
+use crate::egress::plan::{Path, Plan, Pod, Verdict};
+use crate::netlink::conntrack::TCP;
+use crate::netlink::nft::Field::{self, Destination, Initiator, Translated};
+use crate::netlink::nft::{Rule, SetKind, Table};
+use crate::netlink::tunnel;
+
+/// The chains for a connection's first packet before and after routing, and for its first replies.
+pub const COUNT: &str = "count";
+pub const COUNT_SENT: &str = "count-sent";
+pub const COUNT_REPLY: &str = "count-reply";
+/// The set of the routers to which another program of this Node has just tried to open a BGP session.
+pub const BGP_ROUTERS: &str = "bgp-routers";
+
+/// The traffic of one Node's Pods through one egress IP. This Node is the Pods' Node, the Egress Node, or both.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PathId {
+    pub address: IpAddr,
+    pub pod_node: String,
+    pub egress_node: String,
+}
+
+impl PathId {
+    fn of(pod: &Pod, path: &Path) -> Option<PathId> {
+        let passes_here = matches!(path.verdict, Verdict::Snat(_)) || (pod.is_local && path.verdict == Verdict::Tunnel);
+        let address = path.source.filter(|_| passes_here)?;
+        Some(PathId { address, pod_node: pod.route.node.clone(), egress_node: path.egress_node.to_owned() })
+    }
+
+    /// The chain with its three counters: entered, sent and answered.
+    pub fn chain_name(&self) -> String {
+        let nodes = xxhash_rust::xxh3::xxh3_64(format!("{} {}", self.pod_node, self.egress_node).as_bytes());
+        format!("path-{}-{nodes:016x}", self.address).replace(':', ".")
+    }
+}
+
+impl Plan<'_> {
+    /// The paths through this Node, each with whether its Egress Node hosts the IP yet.
+    pub fn measured_paths(&self) -> BTreeMap<PathId, bool> {
+        let all = self.pods.values().flat_map(|pod| pod.paths.values().map(move |path| (pod, path)));
+        all.filter_map(|(pod, path)| Some((PathId::of(pod, path)?, path.is_realised))).collect()
+    }
+
+    pub(super) fn add_counters(&self, table: &mut Table) {
+        let chain =
+            |pod, path: &Path| PathId::of(pod, path).map_or_else(|| LEFT_ALONE.to_owned(), |it| it.chain_name());
+        let selected = self.pods.iter().filter(|(_, pod)| pod.is_selected());
+        dispatch(table, "paths", Field::Server, selected.map(|(ip, pod)| (*ip, pod.paths.map(|it| chain(pod, it)))));
+        let entered = Rule::any().differs(Field::Direction, REPLY).oif(0);
+        let steps = [entered, Rule::any().differs(Field::Direction, REPLY), Rule::any()].map(|it| it.counter().back());
+        for path in self.measured_paths().keys() {
+            table.chain(&path.chain_name(), None, steps.clone());
+        }
+        table.chain(COUNT, None, both(|rule| rule.vmap(Initiator, "paths")));
+        let exits = [Rule::any().oifname(tunnel::NAME)].into_iter().chain(fence::is_hooked(&self.uplinks));
+        table.chain(COUNT_SENT, None, exits.map(|rule| rule.goto(COUNT)));
+        let replies =
+            [Rule::any().iifname(tunnel::NAME)].into_iter().chain(both(|it| it.within(Translated, "carried")));
+        table.chain(COUNT_REPLY, None, replies.map(|rule| rule.goto(COUNT)));
+    }
+}
+
+/// Rules for a NAT chain that fill [`BGP_ROUTERS`]. A router that has the speaker's session closes such a connection
+/// too soon for anybody to see its socket.
+pub fn note_bgp_connections(table: &mut Table) -> [Rule; 2] {
+    table.map(BGP_ROUTERS, SetKind::Dynamic, []);
+    both(|rule| {
+        let to_router = rule.l4proto(TCP).is(Field::Transport(2, 2), bgp::PORT.to_be_bytes());
+        let of_node = to_router.is(Field::Meta(MetaKey::Iif), [0; 4]);
+        let foreign = of_node.differs(Field::Meta(MetaKey::Priority), bgp::SOCKET_PRIORITY.to_ne_bytes());
+        foreign.insert(Destination, BGP_ROUTERS, Some(Duration::from_secs(10)))
+    })
+}

@@ -1,0 +1,92 @@
+//! Chooses the source port of a new connection.
+//!
+//! A Pod's own Node maps its ports into the Pod's block, and the Egress Node preserves them. After a failover, the next
+//! Egress Node therefore gives each connection the same port, without any state from the last one. Connections beyond
+//! the block enter the tunnel with a port of [`SHARED_BLOCK`], which asks the Egress Node to choose one.
+//!
+//! NAT drops a connection for which it finds no port, and cannot try a second range. So a block must count as full
+//! before it is. A meter for each Pod and server admits half of the block at once, and then an eighth a minute, which
+//! bounds bursts and `TIME_WAIT`. The agent counts the connections that stay, and lists the blocks that lack room for
+//! another burst.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
+use netlink_packet_netfilter::nftables::MetaKey;
+
+use crate::egress::plan::{Plan, PortBlocks};
+use crate::netlink::conntrack::{TCP, UDP};
+use crate::netlink::ip::Family;
+use crate::netlink::nft::{Field, Rule, SetKind, Table};
+
+/// The sets of full blocks, for privileged ports and for the others.
+const FULL: [&str; 2] = ["full-privileged", "full"];
+/// The block of all ports.
+const ALL_PORTS: u32 = 1;
+
+/// Whether a block with so many connections to a server would overflow if the meter admitted a whole burst.
+pub fn is_block_full(block: &RangeInclusive<u16>, connections: usize) -> bool {
+    8 * connections >= 3 * block.len()
+}
+
+/// The source that connections get on this Node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Translation {
+    /// For a Pod of this Node.
+    Local(IpAddr, PortBlocks),
+    /// For the Pods of other Nodes, with the shared block.
+    Remote(IpAddr, u32),
+}
+
+impl Translation {
+    pub fn chain_name(self) -> String {
+        let name = match self {
+            Translation::Local(source, PortBlocks { own, shared }) => format!("snat-{source}-{own}-{shared}"),
+            Translation::Remote(source, shared) => format!("snat-{source}-remote-{shared}"),
+        };
+        name.replace(':', ".")
+    }
+
+    pub fn add_chain(self, table: &mut Table) {
+        let (Translation::Local(source, PortBlocks { shared, .. }) | Translation::Remote(source, shared)) = self;
+        let own = if let Translation::Local(_, blocks) = self { blocks.own } else { 0 };
+        let (any, protocol) = (Rule::ip(Family::of(source)), Field::Meta(MetaKey::L4Proto));
+        let others = any.clone().differs(protocol, [TCP]).differs(protocol, [UDP]);
+        let mut rules = vec![others.snat(source, split_block(own)[1].as_ref())];
+        let mapped = split_block(if let Translation::Local(..) = self { ALL_PORTS } else { SHARED_BLOCK });
+        for (class, mapped) in mapped.iter().flatten().enumerate() {
+            let (own, shared) = (&split_block(own)[class], &split_block(shared)[class]);
+            let usual = match (own, shared) {
+                (Some(own), Some(_)) if own.len() > 1 => {
+                    let (meter, size) = (format!("opened-{}-v", own.len()), u32::from(own.end() - own.start()) + 1);
+                    table.map(&meter, SetKind::DynamicFlows, []);
+                    let rule = any.clone().has_source_port(mapped);
+                    rules.push(rule.clone().within(Field::Flow, FULL[class]).snat(source, shared.as_ref()));
+                    rules.push(
+                        rule.exceeds_meter(Field::Flow, &meter, size * 60 / 8, size / 2).snat(source, shared.as_ref()),
+                    );
+                    Some(own)
+                }
+                _ => shared.as_ref().or(own.as_ref()),
+            };
+            rules.extend(usual.map(|ports| any.clone().has_source_port(mapped).snat(source, Some(ports))));
+        }
+        table.chain(&self.chain_name(), None, rules.into_iter().chain([any.snat(source, None)]));
+    }
+}
+
+/// The privileged ports of a block, and the others.
+fn split_block(block: u32) -> [Option<RangeInclusive<u16>>; 2] {
+    let Some(SourcePorts { privileged, unprivileged }) = SourcePorts::of(block) else { return [None, None] };
+    [privileged, unprivileged].map(|range| Some(range).filter(|it| !it.is_empty()))
+}
+
+impl Plan<'_> {
+    pub(super) fn add_full_blocks(&self, table: &mut Table) {
+        for (name, is_privileged) in FULL.into_iter().zip([true, false]) {
+            let full = self.full_blocks.iter().filter(|it| it.is_privileged == is_privileged);
+            table.flows(name, full.map(|it| (it.pod, it.server)));
+        }
+    }
+}

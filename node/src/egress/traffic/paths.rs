@@ -1,0 +1,95 @@
+//! Finds the step at which the new connections of a path stop, from samples of its counters. No clock and no I/O.
+
+use std::time::{Duration, Instant};
+
+use holdfast_api::v1::traffic_report::Step;
+
+/// A step has stalled once so many connections in a row have missed it, the first of them this long ago.
+const MISSED_MIN: u64 = 3;
+pub const GRACE: Duration = Duration::from_secs(3);
+/// A stall ends when a connection passes, or after this time without any.
+pub const MEMORY: Duration = Duration::from_mins(2);
+
+/// How many connections have entered the Node and were sent on, and how many early replies have come.
+pub type Counts = [u64; 3];
+
+#[derive(Default)]
+pub struct PathTracker {
+    counts: Counts,
+    /// For `Step::Sent` and `Step::Answered`.
+    misses: [Option<Misses>; 2],
+    /// Until when a previous agent may have known of a stall.
+    unknown_until: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+struct Misses {
+    first: Instant,
+    last: Instant,
+    count: u64,
+    after_grace: u64,
+}
+
+impl PathTracker {
+    /// A tracker that ignores these connections.
+    pub fn starting_at(counts: Counts) -> PathTracker {
+        PathTracker { counts, ..PathTracker::default() }
+    }
+
+    pub fn inherit_counts(counts: Counts, now: Instant) -> PathTracker {
+        PathTracker { unknown_until: (counts[0] > 0).then_some(now + MEMORY), ..PathTracker::starting_at(counts) }
+    }
+
+    /// Returns the growth since the last sample.
+    pub fn add_sample(&mut self, counts: Counts, now: Instant) -> Counts {
+        // A chain that was written again counts from zero.
+        let was_reset = counts.iter().zip(self.counts).any(|(now, before)| *now < before);
+        let growth = [0, 1, 2].map(|step| counts[step] - if was_reset { 0 } else { self.counts[step] });
+        self.counts = counts;
+        for (step, misses) in self.misses.iter_mut().enumerate() {
+            let (tried, passed) = (growth[step], growth[step + 1]);
+            misses.take_if(|it| passed > 0 || now > it.last + MEMORY);
+            if tried > 0 && passed == 0 {
+                let misses = misses.get_or_insert(Misses { first: now, last: now, count: 0, after_grace: 0 });
+                (misses.last, misses.count) = (now, misses.count + tried);
+                misses.after_grace += if now >= misses.first + GRACE { tried } else { 0 };
+            }
+        }
+        self.unknown_until.take_if(|until| growth[2] > 0 || now > *until);
+        growth
+    }
+
+    /// The first step that has stalled, and whether that is sustained.
+    pub fn find_stall(&self, now: Instant) -> Option<(Step, bool)> {
+        [Step::Sent, Step::Answered].into_iter().zip(self.misses).find_map(|(step, misses)| {
+            let misses = misses.filter(|it| it.count >= MISSED_MIN && now >= it.first + GRACE)?;
+            Some((step, misses.after_grace >= MISSED_MIN))
+        })
+    }
+
+    pub fn is_known(&self) -> bool {
+        self.unknown_until.is_none()
+    }
+}
+
+#[test]
+fn a_step_stalls_when_no_connection_passes_it() {
+    let (mut tracker, start) = (PathTracker::default(), Instant::now());
+    for (second, counts, stall) in [
+        (0, [90, 9, 1], None),
+        (2, [92, 9, 1], None),
+        (6, [92, 9, 1], None),
+        (8, [93, 9, 1], Some((Step::Sent, false))),
+        (10, [98, 14, 1], None),
+        (14, [98, 14, 1], Some((Step::Answered, false))),
+        (16, [3, 3, 0], Some((Step::Answered, true))),
+        (130, [3, 3, 0], Some((Step::Answered, true))),
+        (140, [3, 3, 0], None),
+        (142, [9, 9, 0], None),
+        (146, [9, 9, 1], None),
+    ] {
+        let now = start + Duration::from_secs(second);
+        tracker.add_sample(counts, now);
+        assert_eq!(tracker.find_stall(now), stall, "after {second} s");
+    }
+}
