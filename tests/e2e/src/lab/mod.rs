@@ -267,6 +267,14 @@ impl Lab {
         lost
     }
 
+    /// Waits for an Event of this reason whose message has these words.
+    #[track_caller]
+    pub fn expect_event(&self, reason: &str, words: &str) {
+        let selector = format!("--field-selector=reason={reason}");
+        let events = || self.control_plane.kubectl(&["get", "events", "--all-namespaces", &selector]).expect(0).out;
+        until(&format!("an Event {reason} says {words:?}"), events, |all| all.contains(words));
+    }
+
     /// Asserts that a Node has used no Egress address after a moment.
     #[track_caller]
     pub fn assert_silent(&self, node: u8, since: SystemTime) {

@@ -42,7 +42,7 @@ impl Objects {
         self.create_pool(POOLS[1], "fd88::e:1", "fd88::e:ff", None);
     }
 
-    fn create_node(&self, number: u8) {
+    pub fn create_node(&self, number: u8) {
         let host = Host::Node(number);
         let mut node = harness::node(&host.to_string());
         let addresses = host.addresses().map(|it| json!({"type": "InternalIP", "address": it}));
@@ -204,6 +204,20 @@ impl Objects {
     pub fn expect_denied(&self, egress: &str, texts: &[&str]) {
         let fits = |it: &(String, Value)| texts.iter().any(|text| denies(&it.1, text));
         until(&format!("IPAssigned of {egress} is false, with one of {texts:?}"), || self.assignment(egress), fits);
+    }
+
+    /// Waits until the condition `TrafficPasses` of an Egress has this reason, and returns its message.
+    #[track_caller]
+    pub fn expect_fault(&self, egress: &str, reason: &str) -> String {
+        let look = || condition(&self.get(Kind::Egress, egress), "TrafficPasses");
+        let found = until(&format!("{egress} has the fault {reason}"), look, |it| it["reason"] == reason);
+        found["message"].as_str().expect("text").to_owned()
+    }
+
+    #[track_caller]
+    pub fn expect_no_fault(&self, egress: &str) {
+        let look = || condition(&self.get(Kind::Egress, egress), "TrafficPasses");
+        until(&format!("{egress} has no fault"), look, Value::is_null);
     }
 
     /// The `egressNode` of an Egress, and its condition `IPAssigned`.

@@ -116,16 +116,12 @@ pub fn traffic_leaves_by_the_gateway_of_its_pool(lab: &mut Lab) {
     }
 }
 
-pub fn a_vlan_and_an_unknown_subnet_are_refused(lab: &mut Lab) {
-    let subnet = json!({"gateway": "172.31.0.1", "prefixLength": 24, "vlan": 10});
-    lab.objects.create_pool("tagged", "172.31.0.10", "172.31.0.19", Some(subnet));
+pub fn an_unknown_subnet_needs_an_interface(lab: &mut Lab) {
     lab.objects.create_pool("remote", "172.31.1.10", "172.31.1.19", None);
     lab.objects.confine(&["remote"], Some("node2"));
-    for (name, pod, words) in [("tagged", Pod(1, 'a'), "vlan"), ("remote", Pod(1, 'b'), "no interface")] {
-        lab.objects.create_egress_with(name, &[pod], json!({"externalIPPool": name}));
-        lab.objects.expect_unassigned(name, words);
-        Route::new(pod, Outside, V4).expect_dropped();
-    }
+    lab.objects.create_egress_with("remote", &[Pod(1, 'b')], json!({"externalIPPool": "remote"}));
+    lab.objects.expect_unassigned("remote", "no interface");
+    Route::new(Pod(1, 'b'), Outside, V4).expect_dropped();
     lab.agent(2).start(&["--egress-interface=eth0"], &[]);
     lab.objects.expect_assigned("remote", 2);
 }

@@ -71,7 +71,7 @@ pub fn a_node_that_passes_no_traffic_is_not_eligible(lab: &mut Lab) {
     let closed_port = on_node2(
         "nft 'table inet firewall { chain input { type filter hook input priority filter; udp dport 8479 drop; }; }'",
         "nft delete table inet firewall",
-        &["tunnel"],
+        &["8479/udp"],
     );
     let strict_firewalld = on_node2(
         "nft 'table inet firewalld { chain filter_PREROUTING {
@@ -87,6 +87,7 @@ pub fn a_node_that_passes_no_traffic_is_not_eligible(lab: &mut Lab) {
         Subject { egress: "main", pool: POOLS[family], address: MAIN[family] }.check(lab, fault);
     }
     expect_sources(&SELECTED, MAIN);
+    lab.expect_event("Moved", "cannot serve the pool: forwarding is off");
 }
 
 /// Gives node1 and node2 a second uplink, to the network 172.29.0.0/24. That of node2 is a bridge with another port.

@@ -8,9 +8,11 @@ mod connections;
 mod explain;
 mod fencing;
 mod health;
+mod hosts;
 mod idle;
 mod leases;
 mod links;
+mod measurement;
 mod neighbours;
 mod new_pods;
 mod operation;
@@ -18,6 +20,7 @@ mod outages;
 mod paths;
 mod ports;
 mod restore;
+mod routers;
 mod scale;
 mod selection;
 mod sources;
@@ -56,7 +59,7 @@ fn main() -> ExitCode {
         case!(addresses::no_other_node_blocks_or_captures_a_static_address),
         case!(addresses::an_address_that_a_foreign_host_answers_for_is_not_taken),
         case!(addresses::traffic_leaves_by_the_gateway_of_its_pool),
-        case!(addresses::a_vlan_and_an_unknown_subnet_are_refused),
+        case!(addresses::an_unknown_subnet_needs_an_interface),
         case!(addresses::a_pool_does_not_take_a_static_address_from_its_node),
         case!(addresses::a_refused_address_fails_alone),
         case!(addresses::the_agent_recognises_its_addresses_by_their_metric),
@@ -114,5 +117,20 @@ fn main() -> ExitCode {
         // The replicas' watches back off after this, which would delay a later case.
         case!(outages::a_leader_elected_without_the_api_server_keeps_traffic_going),
     ];
-    lan::main(vec![Suite::new("traffic", traffic), Suite::new("failover", failover)])
+    let networks: &[Case<Lab>] = &[
+        case!(measurement::the_step_at_which_connections_stop_is_reported),
+        case!(hosts::icmp_errors_of_the_egress_node_reach_every_pod),
+        case!(hosts::a_bare_flush_resets_no_download),
+        case!(hosts::the_node_never_sends_from_an_egress_ip),
+        case!(hosts::a_new_mac_address_is_announced),
+        case!(hosts::calicos_addresses_and_pools_are_checked),
+        case!(routers::the_manuals_routers_take_only_the_pool_from_the_speaker),
+        case!(routers::the_speaker_leaves_the_session_to_the_manuals_daemons),
+        case!(routers::a_routers_graceful_restart_moves_nothing_and_without_a_helper_an_upgrade_does),
+        case!(routers::only_ebgp_needs_a_ttl_for_a_distant_peer),
+        case!(ports::one_egress_keeps_its_ports),
+        case!(ports::a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover),
+        case!(ports::exhaustion_names_the_pod),
+    ];
+    lan::main(vec![Suite::new("traffic", traffic), Suite::new("failover", failover), Suite::new("networks", networks)])
 }

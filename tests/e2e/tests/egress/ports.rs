@@ -1,14 +1,18 @@
 //! SNAT source ports when several Pods share an egress IP.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::host::Host::{self, Pod};
-use holdfast_e2e::lab::host::{MAIN, NODES, PARTNER, SELECTED};
+use holdfast_e2e::lab::host::{MAIN, MANY, NODES, PARTNER, SELECTED, V4, V6, of_many};
+use holdfast_e2e::lab::objects::applied_to;
 use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
+use serde_json::json;
 
 /// All Pods bind this port.
 const SHARED_PORT: u16 = 22_000;
@@ -101,4 +105,116 @@ pub fn pods_keep_their_ports_if_the_agents_are_told_so(lab: &mut Lab) {
     }
     lab.replicas.move_to("main", &MAIN, 3);
     expect_sources(&SELECTED, MAIN);
+}
+
+pub fn one_egress_keeps_its_ports(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    lab.objects.patch(
+        Kind::Egress,
+        "main",
+        &json!({"metadata": {"annotations": {"holdfast.dev/source-ports": "keep"}}}),
+    );
+    for pod in [Pod(1, 'a'), Pod(2, 'a')] {
+        let explain = || lab.replicas.holdfast(&format!("explain default/{pod}"));
+        until("the Pod has no block", explain, |it| it.matches("SNAT to").count() == 2 && !it.contains("ports:"));
+        for (family, port) in [(V4, 500), (V4, 60_000), (V6, 4_500), (V6, 40_000)] {
+            let seen = send_from_ports(pod, &bind_server(family), port..port + 1);
+            assert_eq!(seen, [(port, port)].into(), "{pod}");
+        }
+    }
+}
+
+fn bind_server(family: usize) -> UdpSocket {
+    let server = Host::Outside.enter(|| UdpSocket::bind((Host::Outside.addresses()[family], 0))).expect("a socket");
+    server.set_read_timeout(Some(Duration::from_millis(500))).expect("Linux has it");
+    server
+}
+
+/// Sends one datagram from each port, until one is lost. Returns the ports that the server has seen for them.
+fn send_from_ports(pod: Host, server: &UdpSocket, ports: std::ops::Range<u16>) -> BTreeMap<u16, u16> {
+    let to = server.local_addr().expect("it is bound");
+    let send = |port| {
+        let client = UdpSocket::bind((pod.addresses()[usize::from(to.is_ipv6())], port)).expect("the port is free");
+        let (_, seen) = client.send_to(&[0], to).and_then(|_| server.recv_from(&mut [0])).ok()?;
+        assert!(MAIN.contains(&seen.ip()), "{seen}");
+        server.send_to(&[0], seen).expect("a route");
+        Some((port, seen.port()))
+    };
+    pod.enter(|| ports.map_while(send).collect())
+}
+
+/// Gives the Egress `main` 66 idle Pods besides, which shrinks the IPv4 blocks to 504 ports or fewer.
+fn add_idle_pods(lab: &Lab) {
+    let mut names: Vec<String> = SELECTED.iter().map(ToString::to_string).collect();
+    for number in 1..=66 {
+        names.push(format!("idle{number}"));
+        lab.objects.create_pod(&format!("idle{number}"), MANY, &[of_many(number)]);
+    }
+    lab.objects.patch(Kind::Egress, "main", &json!({"spec": {"appliedTo": applied_to(&names)}}));
+    for pod in names[..4].iter().chain(names.last()).rev() {
+        let explain = || lab.replicas.holdfast(&format!("explain default/{pod} --to 203.0.113.1"));
+        until("the Nodes have the new blocks", explain, |it| it.contains("SNAT to"));
+    }
+}
+
+pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    add_idle_pods(lab);
+    // The server closes first, so each connection stays in TIME_WAIT.
+    for pod in [Pod(1, 'a'), Pod(2, 'a')] {
+        let listener = Host::Outside.enter(|| TcpListener::bind("203.0.113.1:0")).expect("a socket");
+        let to = listener.local_addr().expect("it is bound");
+        let connect = |_: &u32| {
+            TcpStream::connect_timeout(&to, Duration::from_millis(900))
+                .and_then(|_client| listener.accept().map(drop))
+                .is_ok()
+        };
+        assert_eq!(pod.enter(|| (0..2_000).take_while(connect).count()), 2_000, "{pod}");
+    }
+
+    let servers = [V4, V6].map(bind_server);
+    let cases = [(V4, 600..630), (V4, 10_000..11_000), (V6, 10_000..12_500)];
+    let send_all = || {
+        let all = cases.iter().flat_map(|it| PODS.map(|pod| (pod, it))).flat_map(|(pod, (family, ports))| {
+            let seen = send_from_ports(pod, &servers[*family], ports.clone());
+            assert_eq!(seen.len(), ports.len(), "{pod} sends from {ports:?}");
+            assert!(seen.iter().all(|(own, seen)| (*own < 1024) == (*seen < 1024)));
+            seen.into_iter().map(move |(own, seen)| ((*family, seen), (pod, own)))
+        });
+        all.collect::<BTreeMap<_, _>>()
+    };
+    let first = send_all();
+    for node in [1, 2] {
+        lab.replicas.move_to("main", &MAIN, node);
+        expect_sources(&PODS, MAIN);
+        let changed = send_all().into_iter().find(|(seen, owner)| first.get(seen) != Some(owner));
+        assert_eq!(changed, None, "the move to node{node} keeps all ports");
+    }
+
+    // The next leader learns from the agents which shared ports are in use.
+    lab.replicas.kill(lab.replicas.group.leader());
+    Cut::off_the_lan(2);
+    lab.agent(2).kill();
+    lab.expect_takeover(2);
+    expect_sources(&PODS, MAIN);
+    let later = send_all();
+    let is_shared = |port: u16| matches!(port, 512..1024 | 33_280..);
+    for (key @ (_, port), owner) in &first {
+        assert_eq!(later.get(key), Some(owner).filter(|_| !is_shared(*port)), "the owner of {key:?}");
+    }
+    assert!(first.keys().any(|(_, port)| !is_shared(*port)));
+}
+
+pub fn exhaustion_names_the_pod(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    let server = bind_server(V4);
+    let passed = send_from_ports(Pod(1, 'a'), &server, 2_000..30_000).len();
+    println!("{passed} flows passed");
+    assert!((13_000..28_000).contains(&passed));
+    let message = lab.objects.expect_fault("main", "PortsExhausted");
+    assert!(message.contains("Pod default/pod1a"), "{message}");
+    assert_eq!(send_from_ports(Pod(3, 'a'), &server, 2_000..3_000).len(), 1_000, "another Pod still has its block");
+    let full = || Host::Node(1).shell("nft list set inet holdfast full4");
+    let flow = format!("10.241.0.11 . 203.0.113.1 . {}", server.local_addr().expect("it is bound").port());
+    until("the agent has counted the block's connections", full, |it| it.contains(&flow));
 }
