@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
-use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, SIMULATION, Tier, UPGRADE_TO_NEXT};
+use crate::tiers::{APISERVER, EGRESS, FAULTS, KERNEL, KUBELET, SIMULATION, Tier, UPGRADE_TO_NEXT};
 use crate::{bench, lint};
 
 /// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
@@ -27,7 +27,9 @@ struct Outcome {
 
 pub fn run(sh: &Shell) -> Result<()> {
     lint::run(sh)?;
-    [APISERVER, UPGRADE_TO_NEXT, FAULTS, EGRESS, KUBELET, SIMULATION].iter().try_for_each(|tier| tier.prepare(sh))?;
+    [APISERVER, UPGRADE_TO_NEXT, FAULTS, EGRESS, KERNEL, KUBELET, SIMULATION]
+        .iter()
+        .try_for_each(|tier| tier.prepare(sh))?;
     let outcomes = thread::scope(|scope| {
         let start = |tier: &'static Tier, priority| {
             let sh = sh.clone();
@@ -36,7 +38,15 @@ pub fn run(sh: &Shell) -> Result<()> {
         let finish = |tier: ScopedJoinHandle<'_, _>| tier.join().unwrap_or_else(|panic| resume_unwind(panic));
         let run = |tier: &Tier| run_tier(sh, tier, Priority::Normal);
         let (simulation, faults) = (start(&SIMULATION, Priority::Idle), start(&FAULTS, Priority::Normal));
-        [run(&APISERVER), run(&UPGRADE_TO_NEXT), finish(faults), run(&KUBELET), run(&EGRESS), finish(simulation)]
+        [
+            run(&APISERVER),
+            run(&UPGRADE_TO_NEXT),
+            finish(faults),
+            run(&KUBELET),
+            run(&EGRESS),
+            run(&KERNEL),
+            finish(simulation),
+        ]
     });
     let outcomes = outcomes.into_iter().collect::<Result<Vec<Outcome>>>()?;
     for Outcome { tier, is_ok, passed, took } in &outcomes {

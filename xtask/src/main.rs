@@ -46,6 +46,8 @@ enum Task {
     Apiserver(TestArgs),
     /// Test tier: the Egress gateway on a LAN of network namespaces
     Egress(TestArgs),
+    /// Test tier: VLANs, bonds and missing modules, on Debian's kernel in QEMU
+    Kernel(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
     Kubelet(TestArgs),
     /// Test tier: upgrades from the releases, also by Helm on real kubelets, and to a simulated next one
@@ -140,6 +142,7 @@ fn run() -> Result<()> {
         Task::Faults(it) => tiers::FAULTS.run(sh, &it.args),
         Task::Apiserver(it) => tiers::APISERVER.run(sh, &it.args),
         Task::Egress(it) => tiers::EGRESS.run(sh, &it.args),
+        Task::Kernel(it) => tiers::KERNEL.run(sh, &it.args),
         Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
         Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
         Task::Registry(it) => {

@@ -32,9 +32,12 @@ pub const JQ: Prerequisite = Program("jq", "jq");
 pub const MKFS: Prerequisite = Program("mkfs.ext4", "e2fsprogs");
 pub const NFT: Prerequisite = Program("nft", "nftables");
 pub const PKILL: Prerequisite = Program("pkill", "procps");
+pub const QEMU: Prerequisite = Program("qemu-system-x86_64", "qemu-system-x86");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
 pub const RUNC: Prerequisite = Program("runc", "runc");
-const PACKAGED: [Prerequisite; 12] = [BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, READELF, RUNC, Faketime];
+pub const XZ: Prerequisite = Program("xz", "xz-utils");
+const PACKAGED: [Prerequisite; 14] =
+    [BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ, Faketime];
 
 impl Prerequisite {
     fn is_met(self) -> bool {

@@ -7,7 +7,7 @@ use xshell::{Cmd, Shell, cmd};
 
 use crate::build;
 use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Faketime, Root};
-use crate::prerequisites::{self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, READELF, RUNC};
+use crate::prerequisites::{self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ};
 use crate::tools::{self, Tool};
 
 /// Test targets with the same prerequisites.
@@ -43,6 +43,19 @@ pub const EGRESS: Tier = Tier {
     prerequisites: &[Root, BridgeNetfilter, Faketime, BIRD, FRR, IP, IPTABLES, NFT],
     tools: &[Tool::Kubernetes, Tool::Etcd],
     build: |_| Ok(()),
+};
+
+pub const KERNEL: Tier = Tier {
+    name: "kernel",
+    selection: "--test kernel",
+    prerequisites: &[Root, BridgeNetfilter, IP, NFT, PKILL, QEMU, XZ],
+    tools: &[Tool::Kubernetes, Tool::Etcd],
+    build: |sh| {
+        let package = if sh.var_os("HOLDFAST_SOAK").is_some() { "linux-image-6.12-amd64" } else { "linux-image-amd64" };
+        let directory = tools::directory()?.join(package);
+        sh.set_var("HOLDFAST_KERNEL", &directory);
+        Ok(cmd!(sh, "tests/e2e/vm/unpack {package} {directory}").run()?)
+    },
 };
 
 pub const KUBELET: Tier = Tier {
@@ -82,7 +95,7 @@ pub const SIMULATION: Tier = Tier {
     build: |_| Ok(()),
 };
 
-pub const ALL: [Tier; 6] = [SIMULATION, FAULTS, APISERVER, EGRESS, KUBELET, UPGRADE];
+pub const ALL: [Tier; 7] = [SIMULATION, FAULTS, APISERVER, EGRESS, KERNEL, KUBELET, UPGRADE];
 
 impl Tier {
     /// Checks the prerequisites, installs the tools, and builds everything.

@@ -1,0 +1,109 @@
+//! A VM with two more Nodes (`vm/hosts`), on the LAN of a lab.
+
+use std::io::{BufRead, BufReader, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::PathBuf;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use holdfast_e2e::harness::Kind;
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::replicas::ENDPOINTS;
+use holdfast_e2e::lan::{Case, Fixture};
+use holdfast_test_support::binary;
+use serde_json::json;
+
+pub const NODES: [u8; 2] = [6, 7];
+
+pub struct Guest {
+    pub lab: Lab,
+    qemu: Child,
+    answers: BufReader<ChildStdout>,
+}
+
+impl Fixture for Guest {
+    fn start(directory: PathBuf) -> Guest {
+        let mut lab = Lab::start(directory);
+        let kernel = std::env::var_os("HOLDFAST_KERNEL").expect("`cargo xtask kernel` sets it");
+        let mut boot = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
+        let mut qemu = boot.arg(kernel).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash");
+        // Emulation is up to twenty times slower.
+        lab.replicas.set_options(&["--egress-lease=6s"]);
+        lab.revive();
+        for node in NODES {
+            lab.objects.create_node(node);
+            lab.objects.patch(Kind::Node, &format!("node{node}"), &json!({"metadata": {"labels": {"guest": "yes"}}}));
+        }
+        let mut guest = Guest { lab, answers: BufReader::new(qemu.stdout.take().expect("is piped")), qemu };
+        println!("the guest runs Linux {}", guest.shell("./hosts; uname -r"));
+        guest
+    }
+
+    /// Each case finds the guest's Nodes without agents.
+    fn run(&mut self, (name, function): Case<Guest>) {
+        self.lab.objects.heal();
+        let outcome = catch_unwind(AssertUnwindSafe(|| function(self)));
+        if outcome.is_err() {
+            self.lab.diagnose(name);
+            println!("{}", self.shell("tail /run/node*/log || true; ip -all netns exec ip -brief address; ip netns exec node6 sh -c 'nft list ruleset | grep -B3 \"packets [1-9]\"; ip neigh; ip route; cat /proc/net/nf_conntrack'; ip -n pod6a neigh"));
+        }
+        for node in NODES {
+            self.stop_agent(node, "TERM");
+            self.clean_up(node);
+        }
+        self.shell("rm -rf /run/modprobe.d");
+        outcome.unwrap_or_else(|panic| resume_unwind(panic));
+    }
+}
+
+impl Guest {
+    /// Runs a script, which must succeed, and returns what it printed.
+    #[track_caller]
+    pub fn shell(&mut self, script: &str) -> String {
+        write!(self.qemu.stdin.as_ref().expect("is piped"), "{script}\0").expect("the guest runs");
+        let mut fields = (&mut self.answers).split(0).map_while(Result::ok);
+        let [output, code] = [(); 2].map(|()| String::from_utf8(fields.next().expect("the guest runs")).expect("text"));
+        assert_eq!(code, "0", "{script}\n{output}");
+        output
+    }
+
+    fn agent_command(node: u8) -> String {
+        let (setpriv, binary) = ("setpriv --bounding-set=-all,+net_admin,+net_raw", binary());
+        format!(
+            "nsenter --net=/run/netns/node{node} {setpriv} '{}' agent --run-dir=/run/node{node}/run",
+            binary.display()
+        )
+    }
+
+    /// Waits until the agent has logged these words. Loading its modules can take half a minute.
+    pub fn start_agent(&mut self, node: u8, words: &str) {
+        let (agent, endpoints) = (Guest::agent_command(node), ENDPOINTS.join(","));
+        self.shell(&format!(
+            "mkdir -p /run/node{node}/{{agent,bin,conf}}; cd /run/node{node}; : > log
+             {agent} --egress-gateway --node-name=node{node} --endpoints={endpoints} --restart-lease=0s \
+                 --lease-without-quorum=drop --agent-dir=agent --cni-bin-dir=bin --cni-conf-dir=conf &>> log &
+             echo $! > pid
+             until grep -q '{words}' log; do ((SECONDS < 120)); sleep 1; done"
+        ));
+    }
+
+    pub fn stop_agent(&mut self, node: u8, signal: &str) {
+        let file = format!("/run/node{node}/pid");
+        self.shell(&format!(
+            "[ -e {file} ] || exit 0; pid=$(< {file}); rm {file}
+             kill -{signal} $pid; while [ -e /proc/$pid ]; do sleep 0.2; done"
+        ));
+    }
+
+    pub fn clean_up(&mut self, node: u8) {
+        self.shell(&format!("{} --cleanup", Guest::agent_command(node)));
+    }
+
+    /// Lets only the guest's Nodes host a pool's IPs.
+    pub fn confine_pool(&self, pool: &str) {
+        self.lab.objects.patch(
+            Kind::ExternalIpPool,
+            pool,
+            &json!({"spec": {"nodeSelector": {"matchLabels": {"guest": "yes"}}}}),
+        );
+    }
+}
