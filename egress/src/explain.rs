@@ -1,5 +1,6 @@
 //! Explains a Pod's egress path for `holdfast explain`: its SNAT source IP, Egress Node and exemptions.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
@@ -10,6 +11,7 @@ use holdfast_statemachine::{Name, PoolKind};
 use ipnet::IpNet;
 
 use crate::health::Health;
+use crate::lease::Agent;
 use crate::placements::{Host, Placements};
 use crate::routes::{Routes, too_old};
 use crate::status::AddressStates;
@@ -19,6 +21,7 @@ use crate::traffic::Traffic;
 pub struct Explainer<'a> {
     pub cluster: &'a Cluster,
     pub decided: &'a Placements,
+    pub agents: &'a BTreeMap<Name, Agent>,
     pub routes: &'a Routes,
     pub health: &'a Health,
     pub states: &'a AddressStates,
@@ -145,7 +148,11 @@ impl Explainer<'_> {
             Some(why) => path.exempt = why,
             None if route.source.is_empty() => {}
             None => {
-                [path.source_ports, path.shared_ports] = [route.port_block, route.shared_block].map(|block| {
+                let shares_ports = [node.as_str(), &route.egress_node]
+                    .iter()
+                    .all(|node| self.agents.get(*node).is_some_and(Agent::supports_shared_ports));
+                let shared_block = if shares_ports { route.shared_block } else { 0 };
+                [path.source_ports, path.shared_ports] = [route.port_block, shared_block].map(|block| {
                     let ports = SourcePorts::of(block).filter(|_| rule == "yes").map(|it| it.unprivileged);
                     ports.map(|it| format!("{}-{}", it.start(), it.end())).unwrap_or_default()
                 });

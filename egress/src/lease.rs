@@ -141,6 +141,11 @@ impl Agent {
         self.state() == Some(&SessionState::Active)
     }
 
+    /// They came in the same release as VLANs.
+    pub fn supports_shared_ports(&self) -> bool {
+        !self.ignores_vlans
+    }
+
     /// Whether it is active, and the ledger has its session with this boot.
     pub fn is_active_in(&self, boot: &Name) -> bool {
         self.is_active()

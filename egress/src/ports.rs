@@ -17,9 +17,10 @@ const LARGEST: std::ops::Range<u32> = 8..12;
 /// Only that Node knows which Pod has which shared port. A successor that is not handed its connections uses the other
 /// half, so that what a server still sends to those ports reaches no other Pod.
 pub struct SharedPorts {
-    pub block: u32,
-    /// The Node that has the connections.
-    pub host: Option<Name>,
+    /// The half that the last host has used.
+    block: u32,
+    /// That Node and its boot, for as long as it has the connections.
+    host: Option<(Name, Option<Name>)>,
 }
 
 impl Default for SharedPorts {
@@ -29,10 +30,24 @@ impl Default for SharedPorts {
 }
 
 impl SharedPorts {
-    pub fn set_host(&mut self, node: &Name, has_hand_over: bool) {
-        if self.host.replace(node.clone()).as_ref() != Some(node) && !has_hand_over {
-            self.block ^= 1;
+    /// Continues from a route of an earlier leader.
+    pub fn from_route(block: u32, node: Name, is_hosted: bool) -> SharedPorts {
+        SharedPorts { block: block ^ u32::from(!is_hosted), host: is_hosted.then_some((node, None)) }
+    }
+
+    pub fn forget_host(&mut self) {
+        self.host = None;
+    }
+
+    /// The half for the Node to which the IP is assigned. A Node that never gets to host it uses up none.
+    pub fn choose_block(&mut self, node: &Name, boot: Option<&Name>, has_hand_over: bool, is_hosted: bool) -> u32 {
+        self.host
+            .take_if(|(host, then)| host != node || then.as_ref().zip(boot).is_some_and(|(then, now)| then != now));
+        let block = self.block ^ u32::from(self.host.is_none() && !has_hand_over);
+        if is_hosted {
+            *self = SharedPorts { block, host: Some((node.clone(), boot.cloned())) };
         }
+        block
     }
 }
 
@@ -93,6 +108,26 @@ impl PortBlocks {
     fn give(&mut self, pod: IpAddr, block: u32) {
         self.used.insert(block, pod);
         self.of_pod.insert(pod, block);
+    }
+}
+
+#[test]
+fn a_node_without_the_connections_of_the_last_host_uses_the_other_shared_ports() {
+    let mut ports = SharedPorts::from_route(2 * SHARED_BLOCK, "a".into(), true);
+    for (node, boot, has_hand_over, is_hosted, half) in [
+        ("a", "1", false, true, 0),
+        ("dead", "1", false, false, 1),
+        ("b", "1", false, false, 1),
+        ("b", "1", false, true, 1),
+        ("c", "1", true, true, 1),
+        ("c", "2", false, true, 0),
+        ("dead", "1", false, false, 1),
+        ("c", "2", false, true, 1),
+    ] {
+        let block = ports.choose_block(&node.into(), Some(&boot.into()), has_hand_over, is_hosted);
+        assert_eq!(block, 2 * SHARED_BLOCK + half, "{node} in boot {boot}");
+        let mut of_next_leader = SharedPorts::from_route(block, node.into(), is_hosted);
+        assert_eq!(of_next_leader.choose_block(&node.into(), Some(&boot.into()), false, true), block);
     }
 }
 

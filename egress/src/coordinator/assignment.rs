@@ -41,18 +41,23 @@ impl Coordinator {
         for (it, state) in self.decided.addresses.iter().zip(states) {
             let shared =
                 self.shared_ports.entry(it.address).or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
-            match state {
-                AddressState::Unplaced => shared.host = None,
-                AddressState::Taking(node) | AddressState::Carried(node) | AddressState::Impaired(node, _) => {
-                    shared.set_host(node, self.sessions.agents[node].handed_over.contains(&it.address));
-                }
-                AddressState::Waiting(..) | AddressState::Blocked(_) => {}
+            if matches!(state, AddressState::Unplaced) {
+                shared.forget_host();
             }
             let keeps_ports = self.decided.steering.get(&it.egress).is_some_and(|it| it.keeps_ports);
-            let shared_block = if keeps_ports { 0 } else { shared.block };
             let realised = matches!(state, AddressState::Carried(_) | AddressState::Impaired(..));
-            let exit =
-                state.node().map(|node| Exit { address: it.address, node: node.clone(), realised, shared_block });
+            let exit = state.node().map(|node| {
+                let agent = self.sessions.agents.get(node);
+                let boot = agent.and_then(|agent| Some(&agent.wanted.as_ref()?.boot));
+                let has_hand_over = agent.is_some_and(|agent| agent.handed_over.contains(&it.address));
+                let block = shared.choose_block(node, boot, has_hand_over, realised);
+                Exit {
+                    address: it.address,
+                    node: node.clone(),
+                    realised,
+                    shared_block: if keeps_ports { 0 } else { block },
+                }
+            });
             sources.entry(it.egress.clone()).or_default().extend(exit);
         }
         self.routes.set_sources(sources);
@@ -61,10 +66,14 @@ impl Coordinator {
     /// Learns from an agent's routes which shared ports an earlier leader has chosen.
     pub(super) fn adopt_shared_ports(&mut self, routes: &[v1::PodRoute]) {
         for route in routes {
-            let others = route.by_destination.iter().map(|it| (&it.source, &it.egress_node, it.shared_block));
-            for (source, node, block) in others.chain([(&route.source, &route.egress_node, route.shared_block)]) {
+            let others =
+                route.by_destination.iter().map(|it| (&it.source, &it.egress_node, it.shared_block, it.realised));
+            let default = (&route.source, &route.egress_node, route.shared_block, route.realised);
+            for (source, node, block, is_hosted) in others.chain([default]) {
                 if let Some(address) = source.parse().ok().filter(|_| block / 2 == SHARED_BLOCK) {
-                    self.shared_ports.entry(address).or_insert_with(|| SharedPorts { block, host: Some(node.into()) });
+                    self.shared_ports
+                        .entry(address)
+                        .or_insert_with(|| SharedPorts::from_route(block, node.into(), is_hosted));
                 }
             }
         }
@@ -112,7 +121,8 @@ impl Coordinator {
     pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>, now: Instant) -> Option<v1::PodEgress> {
         let Coordinator { decided, routes, health, states, traffic, .. } = self;
         let cluster = self.cluster.as_ref().filter(|_| states.has_begun())?;
-        let explainer = Explainer { cluster, decided, routes, health, states, traffic, now };
+        let explainer =
+            Explainer { cluster, decided, agents: &self.sessions.agents, routes, health, states, traffic, now };
         Some(self.bgp.explain(explainer.pod(pod, destination), decided))
     }
 
