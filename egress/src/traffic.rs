@@ -86,6 +86,12 @@ impl Traffic {
             routes.ips_used_on(node).for_each(|address| _ = faults.entry(address).or_default().insert(fault.clone()));
         }
         let find_host = |address: &str| hosts.get_key_value(&address.parse().ok()?).map(|(ip, host)| (*ip, *host));
+        let (mut receivers, mut stalled_at_host) = (HashMap::new(), HashSet::new());
+        for (node, report) in &self.reports {
+            let foreign = report.misdirected.iter().filter(|it| find_host(it).is_some_and(|(_, host)| host != node));
+            receivers.extend(foreign.map(|address| (address, node)));
+            stalled_at_host.extend(report.stalls.iter().filter(|it| *it.egress_node == **node).map(path_of));
+        }
         for (node, report) in &self.reports {
             for stall in &report.stalls {
                 let Some((address, host)) = find_host(&stall.address).filter(|(_, it)| ***it == *stall.egress_node)
@@ -94,9 +100,10 @@ impl Traffic {
                 };
                 // A Node is believed only about its own traffic.
                 let fault = if node == host {
-                    Some(self.explain_at_host(stall))
+                    Some(explain_at_host(stall, receivers.get(&stall.address).copied()))
                 } else if **node == *stall.pod_node && routes.ips_used_on(node).any(|it| it == address) {
-                    self.explain_at_source(stall, || has_lasted((node.clone(), Some(address))))
+                    let is_lost = || self.complete.contains(host) && has_lasted((node.clone(), Some(address)));
+                    explain_at_source(stall, stalled_at_host.contains(&path_of(stall)), is_lost)
                 } else {
                     None
                 };
@@ -110,58 +117,6 @@ impl Traffic {
         }
         self.suspected = suspected;
         std::mem::replace(&mut self.faults, faults) != self.faults
-    }
-
-    /// The fault behind a stall on the Egress Node.
-    fn explain_at_host(&self, stall: &Stall) -> Fault {
-        let Stall { address, pod_node, egress_node: host, .. } = stall;
-        let receiver = self.reports.iter().find(|(node, it)| ***node != **host && it.misdirected.contains(address));
-        let (kind, message) = match (stall.step(), receiver) {
-            (Step::Sent, _) if pod_node == host => return describe_filtered(stall),
-            (Step::Sent, _) => (
-                TrafficFault::Dropped,
-                format!(
-                    "new connections arrive on Node {host} from the tunnel, but do not leave by its uplink: check its \
-                     routes, and let its firewall forward from holdfast0"
-                ),
-            ),
-            (_, Some((other, _))) => (
-                TrafficFault::Misdirected,
-                format!(
-                    "connections leave Node {host}, but the replies arrive on Node {other}: check the router's route to {address}"
-                ),
-            ),
-            (_, None) => (
-                TrafficFault::Unanswered,
-                format!(
-                    "new connections leave Node {host}, but get no answer: the server may be down, or a firewall or \
-                     router does not know {address}"
-                ),
-            ),
-        };
-        Fault { kind, message, node: host.into(), pod_node: Some(pod_node.into()) }
-    }
-
-    /// The fault behind a stall on the Pods' Node, unless the Egress Node's report explains it.
-    fn explain_at_source(&self, stall: &Stall, has_lasted: impl FnOnce() -> bool) -> Option<Fault> {
-        let Stall { address, pod_node, egress_node: host, .. } = stall;
-        if stall.step() == Step::Sent {
-            return Some(describe_filtered(stall));
-        }
-        let mut of_host = self.reports.get(host.as_str()).into_iter().flat_map(|it| &it.stalls);
-        if of_host.any(|it| (&it.address, &it.pod_node) == (address, pod_node)) {
-            return None;
-        }
-        let (kind, outcome) = if stall.is_sustained && self.complete.contains(host.as_str()) && has_lasted() {
-            (
-                TrafficFault::Dropped,
-                "they or their replies are lost between the two: let both firewalls pass holdfast0 in both directions",
-            )
-        } else {
-            (TrafficFault::Unanswered, "get no answer")
-        };
-        let message = format!("new connections enter the tunnel from Node {pod_node} to Node {host}, but {outcome}");
-        Some(Fault { kind, message, node: pod_node.into(), pod_node: Some(pod_node.into()) })
     }
 
     /// The faults of an egress IP, the worst first.
@@ -185,6 +140,60 @@ impl Traffic {
         }
         warnings
     }
+}
+
+fn path_of(stall: &Stall) -> [&str; 3] {
+    [&stall.address, &stall.pod_node, &stall.egress_node]
+}
+
+/// The fault behind a stall on the Egress Node. `receiver` is another Node that gets replies to its IP.
+fn explain_at_host(stall: &Stall, receiver: Option<&Name>) -> Fault {
+    let Stall { address, pod_node, egress_node: host, .. } = stall;
+    let (kind, message) = match (stall.step(), receiver) {
+        (Step::Sent, _) if pod_node == host => return describe_filtered(stall),
+        (Step::Sent, _) => (
+            // A few attempts may have gone to a destination that the firewall is meant to deny.
+            if stall.is_sustained { TrafficFault::Dropped } else { TrafficFault::Filtered },
+            format!(
+                "new connections arrive on Node {host} from the tunnel, but do not leave by its uplink: check its \
+                 routes, and let its firewall forward from holdfast0"
+            ),
+        ),
+        (_, Some(other)) => (
+            TrafficFault::Misdirected,
+            format!(
+                "connections leave Node {host}, but the replies arrive on Node {other}: check the router's route to {address}"
+            ),
+        ),
+        (_, None) => (
+            TrafficFault::Unanswered,
+            format!(
+                "new connections leave Node {host}, but get no answer: the server may be down, or a firewall or \
+                 router does not know {address}"
+            ),
+        ),
+    };
+    Fault { kind, message, node: host.into(), pod_node: Some(pod_node.into()) }
+}
+
+/// The fault behind a stall on the Pods' Node, unless the Egress Node's report explains it.
+fn explain_at_source(stall: &Stall, is_stalled_at_host: bool, is_lost: impl FnOnce() -> bool) -> Option<Fault> {
+    let Stall { pod_node, egress_node: host, .. } = stall;
+    if stall.step() == Step::Sent {
+        return Some(describe_filtered(stall));
+    } else if is_stalled_at_host {
+        return None;
+    }
+    let (kind, outcome) = if stall.is_sustained && is_lost() {
+        (
+            TrafficFault::Dropped,
+            "they or their replies are lost between the two: let both firewalls pass holdfast0 in both directions",
+        )
+    } else {
+        (TrafficFault::Unanswered, "get no answer")
+    };
+    let message = format!("new connections enter the tunnel from Node {pod_node} to Node {host}, but {outcome}");
+    Some(Fault { kind, message, node: pod_node.into(), pod_node: Some(pod_node.into()) })
 }
 
 fn describe_filtered(Stall { pod_node, .. }: &Stall) -> Fault {

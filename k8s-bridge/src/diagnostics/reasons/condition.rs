@@ -120,7 +120,7 @@ reasons! {
     PORTS_EXHAUSTED = "PortsExhausted";
     /// A ready Node has selected Pods, and no agent.
     AGENT_MISSING = "AgentMissing";
-    /// Connections stop on their Pod's Node.
+    /// Connections stop on their Pod's Node, or a few on the Egress Node.
     FILTERED = "Filtered";
     /// Connections leave, and get no answer.
     UNANSWERED = "Unanswered";

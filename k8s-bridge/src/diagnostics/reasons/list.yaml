@@ -122,7 +122,7 @@ conditions:
     object: Egress
     status: "False"
     reason: Filtered
-    meaning: New connections stop on their Pods' Node.
+    meaning: New connections stop on their Pods' Node, or a few on the Egress Node.
     remedy: Unless a NetworkPolicy is meant to deny them, add the [firewall rules](egress-gateway.md#firewalls).
   - condition: TrafficPasses
     object: Egress

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRouting};
 
-use super::measure::COUNT_REPLY;
+use super::measure::COUNT_GUEST_REPLY;
 use super::{ACK, ASSURED, INET, KNOWN, NEW, ORIGINAL, RELATED, REPLY, SELECTED, SYN, TCP_FLAGS, both};
 use crate::egress::plan::Plan;
 use crate::netlink::conntrack::{TCP, UDP};
@@ -60,7 +60,7 @@ impl Plan<'_> {
         let usual = [
             Rule::any().has_any_of(Field::Status, ASSURED).accept(),
             self.vxlan(Rule::any()).accept(),
-            Rule::any().is(Field::Direction, REPLY).goto(COUNT_REPLY),
+            Rule::any().is(Field::Direction, REPLY).goto(COUNT_GUEST_REPLY),
             Rule::any().has_any_of(Field::State, KNOWN).accept(),
         ];
         let rules = usual.into_iter().chain(held).chain(former).chain(vlans).chain(resets);

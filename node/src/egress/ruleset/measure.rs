@@ -10,7 +10,7 @@ use std::time::Duration;
 use netlink_packet_netfilter::nftables::MetaKey;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
-use super::{REPLY, both};
+use super::{CONFIRMED, RELATED, REPLY, both};
 use crate::bgp;
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, Verdict};
@@ -20,9 +20,13 @@ use crate::netlink::nft::{Rule, SetKind, Table};
 use crate::netlink::tunnel;
 
 /// The chains for a connection's first packet before and after routing, and for its first replies.
+///
+/// A reply counts as it arrives on the Egress Node of another Node's Pod, and as it leaves for a local Pod. So wherever
+/// it is dropped, the Pod's Node misses it.
 pub const COUNT: &str = "count";
 pub const COUNT_SENT: &str = "count-sent";
-pub const COUNT_REPLY: &str = "count-reply";
+pub const COUNT_GUEST_REPLY: &str = "count-guest-reply";
+pub const COUNT_LOCAL_REPLY: &str = "count-local-reply";
 /// The set of the routers to which another program of this Node has just tried to open a BGP session.
 pub const BGP_ROUTERS: &str = "bgp-routers";
 
@@ -41,7 +45,7 @@ impl PathId {
         Some(PathId { address, pod_node: pod.route.node.clone(), egress_node: path.egress_node.to_owned() })
     }
 
-    /// The chain with its three counters: entered, sent and answered.
+    /// The chain with its four counters: retransmitted, entered, sent and answered.
     pub fn chain_name(&self) -> String {
         let nodes = xxhash_rust::xxh3::xxh3_64(format!("{} {}", self.pod_node, self.egress_node).as_bytes());
         format!("path-{}-{nodes:016x}", self.address).replace(':', ".")
@@ -60,17 +64,22 @@ impl Plan<'_> {
             |pod, path: &Path| PathId::of(pod, path).map_or_else(|| LEFT_ALONE.to_owned(), |it| it.chain_name());
         let selected = self.pods.iter().filter(|(_, pod)| pod.is_selected());
         dispatch(table, "paths", Field::Server, selected.map(|(ip, pod)| (*ip, pod.paths.map(|it| chain(pod, it)))));
-        let entered = Rule::any().differs(Field::Direction, REPLY).oif(0);
-        let steps = [entered, Rule::any().differs(Field::Direction, REPLY), Rule::any()].map(|it| it.counter().back());
+        let request = Rule::any().differs(Field::Direction, REPLY);
+        let retransmitted = request.clone().has_any_of(Field::Status, CONFIRMED);
+        let steps = [retransmitted, request.clone().oif(0), request, Rule::any()].map(|it| it.counter().back());
         for path in self.measured_paths().keys() {
             table.chain(&path.chain_name(), None, steps.clone());
         }
         table.chain(COUNT, None, both(|rule| rule.vmap(Initiator, "paths")));
         let exits = [Rule::any().oifname(tunnel::NAME)].into_iter().chain(fence::is_hooked(&self.uplinks));
         table.chain(COUNT_SENT, None, exits.map(|rule| rule.goto(COUNT)));
-        let replies =
+        // An ICMP error is no answer: a firewall on the way may have sent it.
+        let answer = |rule: Rule| rule.has_none_of(Field::State, RELATED).goto(COUNT);
+        let to_guest = both(|rule| rule.within(Translated, "carried").within(Initiator, "remote"));
+        table.chain(COUNT_GUEST_REPLY, None, to_guest.map(answer));
+        let to_local =
             [Rule::any().iifname(tunnel::NAME)].into_iter().chain(both(|it| it.within(Translated, "carried")));
-        table.chain(COUNT_REPLY, None, replies.map(|rule| rule.goto(COUNT)));
+        table.chain(COUNT_LOCAL_REPLY, None, to_local.map(answer));
     }
 }
 

@@ -7,9 +7,9 @@ use holdfast_api::gateway::SHARED_BLOCK;
 use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
 use super::dispatch::{LEFT_ALONE, dispatch};
-use super::measure::{COUNT_SENT, note_bgp_connections};
+use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, note_bgp_connections};
 use super::ports::Translation;
-use super::{NEW, REPLY, VERIFIED, both};
+use super::{ASSURED, NEW, REPLY, VERIFIED, both};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, PortBlocks, Verdict};
 use crate::netlink::ip::{Family, Networks};
@@ -74,7 +74,8 @@ impl Plan<'_> {
         rules.extend(both(|rule| rule.within(Source, "held").outside(Destination, "cluster").jump("by-uplink")));
         let links = fence::is_hooked(&self.uplinks).chain([Rule::any().oifname("lo")]);
         table.chain("by-uplink", None, links.map(Rule::back).chain([Rule::any().goto("stray")]));
-        rules.push(is_reply(Rule::any()).accept());
+        rules.push(is_reply(Rule::any()).has_any_of(Field::Status, ASSURED).accept());
+        rules.push(is_reply(Rule::any()).goto(COUNT_LOCAL_REPLY));
         rules.extend(both(|rule| rule.iifname(tunnel::NAME).within(Initiator, "remote").goto("leaving")));
         for pod in [Initiator, Source] {
             rules.extend(both(|rule| rule.vmap(pod, VERIFIED)));

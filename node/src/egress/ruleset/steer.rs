@@ -72,11 +72,9 @@ impl Plan<'_> {
             Some(syn(Rule::ip(family)).clamp_segment(size))
         };
         table.chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
-        table.chain(
-            "opening",
-            None,
-            [Rule::any().has_none_of(Field::Status, CONFIRMED).jump(COUNT), Rule::any().goto("clamp")],
-        );
+        let first = Rule::any().has_none_of(Field::Status, CONFIRMED);
+        let retransmitted = syn(Rule::any()).has_any_of(Field::Status, CONFIRMED).differs(Field::Direction, REPLY);
+        table.chain("opening", None, [first.jump(COUNT), retransmitted.jump(COUNT), Rule::any().goto("clamp")]);
         self.exit_chains(table);
     }
 

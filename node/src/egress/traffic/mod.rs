@@ -121,27 +121,36 @@ impl Monitor {
         trackers.retain(|path, _| targets.paths.contains_key(path));
         for (path, is_hosted) in &targets.paths {
             // A transaction during the dump may hide rules.
-            let Some([entered, sent, answered]) = counters.get(&path.chain_name()).map(Vec::as_slice) else { continue };
-            let (counts, tracker) =
-                ([entered, sent, answered].map(|it| it.packets), trackers.entry(path.clone()).or_default());
+            let Some([retransmitted, entered, sent, answered]) = counters.get(&path.chain_name()).map(Vec::as_slice)
+            else {
+                continue;
+            };
+            let (counts, tracker) = (
+                [entered, sent, answered, retransmitted].map(|it| it.packets),
+                trackers.entry(path.clone()).or_default(),
+            );
             match (is_first, is_hosted) {
                 (true, _) => *tracker = PathTracker::inherit_counts(counts, now),
                 (false, false) => *tracker = PathTracker::starting_at(counts),
                 (false, true) => self.count_connections(path, tracker.add_sample(counts, now)),
             }
         }
-        let mut stalls = trackers.iter().filter_map(|(path, tracker)| {
+        let stalls = trackers.iter().filter_map(|(path, tracker)| {
             let (step, is_sustained) = tracker.find_stall(now)?;
             let PathId { address, pod_node, egress_node } = path.clone();
             Some(Stall { address: address.to_string(), pod_node, egress_node, step: step.into(), is_sustained })
         });
-        self.latest.report.stalls = stalls.by_ref().take(REPORTED_MAX).collect();
-        self.latest.report.is_complete = stalls.next().is_none() && trackers.values().all(PathTracker::is_known);
+        let mut stalls: Vec<_> = stalls.collect();
+        self.latest.report.is_complete = stalls.len() <= REPORTED_MAX && trackers.values().all(PathTracker::is_known);
+        // Servers that do not answer must not crowd out a fault of this Node.
+        stalls.sort_by_key(|stall| stall.step);
+        stalls.truncate(REPORTED_MAX);
+        self.latest.report.stalls = stalls;
         self.trackers = Some(trackers);
         Ok(())
     }
 
-    fn count_connections(&mut self, path: &PathId, [entered, sent, replies]: Counts) {
+    fn count_connections(&mut self, path: &PathId, [entered, sent, replies, _]: Counts) {
         let is_of_local_pods = path.pod_node == self.node;
         self.has_new_connections |= is_of_local_pods && sent > 0;
         self.state.count_connections(if is_of_local_pods { "steered" } else { "arrived" }, entered);

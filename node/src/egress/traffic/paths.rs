@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::Step;
 
-/// A step has stalled once so many connections in a row have missed it, the first of them this long ago.
+/// A step has stalled once so many attempts in a row have missed it, the first of them this long ago.
 const MISSED_MIN: u64 = 3;
 pub const GRACE: Duration = Duration::from_secs(3);
 /// A stall ends when a connection passes, or after this time without any.
 pub const MEMORY: Duration = Duration::from_mins(2);
 
-/// How many connections have entered the Node and were sent on, and how many early replies have come.
-pub type Counts = [u64; 3];
+/// How many connections have entered the Node and were sent on, how many early replies have come, and how many SYNs
+/// were retransmitted after they were sent on. A SYN that was dropped before has no conntrack entry, so it enters anew.
+pub type Counts = [u64; 4];
 
 #[derive(Default)]
 pub struct PathTracker {
@@ -44,10 +45,11 @@ impl PathTracker {
     pub fn add_sample(&mut self, counts: Counts, now: Instant) -> Counts {
         // A chain that was written again counts from zero.
         let was_reset = counts.iter().zip(self.counts).any(|(now, before)| *now < before);
-        let growth = [0, 1, 2].map(|step| counts[step] - if was_reset { 0 } else { self.counts[step] });
+        let growth = [0, 1, 2, 3].map(|step| counts[step] - if was_reset { 0 } else { self.counts[step] });
         self.counts = counts;
-        for (step, misses) in self.misses.iter_mut().enumerate() {
-            let (tried, passed) = (growth[step], growth[step + 1]);
+        let [entered, sent, replies, retransmitted] = growth;
+        for (misses, (tried, passed)) in self.misses.iter_mut().zip([(entered, sent), (sent + retransmitted, replies)])
+        {
             misses.take_if(|it| passed > 0 || now > it.last + MEMORY);
             if tried > 0 && passed == 0 {
                 let misses = misses.get_or_insert(Misses { first: now, last: now, count: 0, after_grace: 0 });
@@ -55,7 +57,7 @@ impl PathTracker {
                 misses.after_grace += if now >= misses.first + GRACE { tried } else { 0 };
             }
         }
-        self.unknown_until.take_if(|until| growth[2] > 0 || now > *until);
+        self.unknown_until.take_if(|until| replies > 0 || now > *until);
         growth
     }
 
@@ -76,17 +78,19 @@ impl PathTracker {
 fn a_step_stalls_when_no_connection_passes_it() {
     let (mut tracker, start) = (PathTracker::default(), Instant::now());
     for (second, counts, stall) in [
-        (0, [90, 9, 1], None),
-        (2, [92, 9, 1], None),
-        (6, [92, 9, 1], None),
-        (8, [93, 9, 1], Some((Step::Sent, false))),
-        (10, [98, 14, 1], None),
-        (14, [98, 14, 1], Some((Step::Answered, false))),
-        (16, [3, 3, 0], Some((Step::Answered, true))),
-        (130, [3, 3, 0], Some((Step::Answered, true))),
-        (140, [3, 3, 0], None),
-        (142, [9, 9, 0], None),
-        (146, [9, 9, 1], None),
+        (0, [90, 9, 1, 0], None),
+        (2, [92, 9, 1, 0], None),
+        (6, [92, 9, 1, 0], None),
+        (8, [93, 9, 1, 0], Some((Step::Sent, false))),
+        (10, [98, 14, 1, 0], None),
+        (14, [98, 14, 1, 0], Some((Step::Answered, false))),
+        (16, [3, 3, 0, 0], Some((Step::Answered, true))),
+        (130, [3, 3, 0, 0], Some((Step::Answered, true))),
+        (140, [3, 3, 0, 0], None),
+        (142, [9, 9, 0, 0], None),
+        (146, [9, 9, 1, 0], None),
+        (148, [10, 10, 1, 1], None),
+        (152, [10, 10, 1, 2], Some((Step::Answered, false))),
     ] {
         let now = start + Duration::from_secs(second);
         tracker.add_sample(counts, now);

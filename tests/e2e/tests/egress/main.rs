@@ -119,6 +119,8 @@ fn main() -> ExitCode {
     ];
     let networks: &[Case<Lab>] = &[
         case!(measurement::the_step_at_which_connections_stop_is_reported),
+        case!(measurement::one_connection_that_waits_is_enough),
+        case!(measurement::the_manuals_iptables_rules_open_a_firewall_that_drops),
         case!(hosts::icmp_errors_of_the_egress_node_reach_every_pod),
         case!(hosts::a_bare_flush_resets_no_download),
         case!(hosts::the_node_never_sends_from_an_egress_ip),

@@ -6,7 +6,7 @@ use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::host::Host::{self, Node, Outside, Pod, Router};
 use holdfast_e2e::lab::host::{V4, V6, of_pools};
 use holdfast_e2e::lab::metrics::metric;
-use holdfast_e2e::lab::route::Route;
+use holdfast_e2e::lab::route::{PORT, Route};
 use holdfast_e2e::lab::ticker::Ticker;
 use holdfast_e2e::lab::wait::until;
 
@@ -17,8 +17,8 @@ const DETECTION: Duration = Duration::from_secs(15);
 type Fault = (Host, &'static str, &'static str);
 
 /// A Pod with an Egress of its own, its family and Egress Node, a fault, its reason, and the Node that it names.
-/// The last two need the reports of two Nodes, which takes longer.
-const PATHS: [(Host, usize, u8, Fault, &str, u8); 7] = [
+/// The last three need the reports of two Nodes, which takes longer.
+const PATHS: [(Host, usize, u8, Fault, &str, u8); 8] = [
     (Pod(1, 'a'), V4, 2, (Node(2), "forward", "ip saddr POD drop"), "Dropped", 2),
     (Pod(3, 'a'), V6, 4, (Node(4), "forward", "ip6 saddr POD reject"), "Dropped", 4),
     (Pod(2, 'a'), V4, 3, (Router, "", "EGRESS via 10.88.1.1"), "Misdirected", 1),
@@ -26,6 +26,7 @@ const PATHS: [(Host, usize, u8, Fault, &str, u8); 7] = [
     (Pod(4, 'a'), V4, 1, (Outside, "input", "ip saddr EGRESS drop"), "Unanswered", 1),
     (Pod(1, 'b'), V4, 3, (Node(3), "prerouting", "ip saddr POD drop"), "Dropped", 1),
     (Pod(3, 'b'), V4, 2, (Node(2), "forward", "ip daddr POD drop"), "Dropped", 3),
+    (Pod(4, 'b'), V6, 3, (Node(4), "forward", "ip6 daddr POD drop"), "Dropped", 4),
 ];
 
 pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
@@ -72,7 +73,7 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
             assert!(printed.contains(&message), "{command} lacks {message:?}:\n{printed}");
         }
     }
-    assert_eq!(metric(&lab.replicas.metrics_of_leader(), "holdfast_gateway_traffic_faults", "Dropped"), Some(4));
+    assert_eq!(metric(&lab.replicas.metrics_of_leader(), "holdfast_gateway_traffic_faults", "Dropped"), Some(5));
     until("more arrive, and none leaves", || count_steps(lab), |it| it[0] > before[0] && it[1] == before[1]);
     until("node1 counts its drops", || lab.agent(1).count("egress_dropped_packets", "misdirected"), |it| *it > 0);
     assert_eq!(lab.replicas.placements(), placed);
@@ -82,4 +83,48 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
         lab.objects.expect_no_fault(&pod.to_string());
         lab.objects.expect_assigned(&pod.to_string(), egress_node);
     }
+}
+
+pub fn one_connection_that_waits_is_enough(lab: &mut Lab) {
+    let (pod, egress_ip) = (Pod(1, 'a'), of_pools(1)[V4]);
+    lab.objects.create_egress("one", &[pod], of_pools(1));
+    lab.replicas.move_to("one", &of_pools(1), 2);
+    Route::new(pod, Outside, V4).expect_source(egress_ip);
+    lab.change(Router, &format!("ip route add {egress_ip} via 10.88.1.3"), &format!("ip route delete {egress_ip}"));
+    let began = Instant::now();
+    pod.shell(&format!("timeout 20 bash -c ': </dev/tcp/{}/{PORT}' >/dev/null 2>&1 &", Outside.addresses()[V4]));
+    lab.objects.expect_fault("one", "Misdirected");
+    assert!(began.elapsed() < DETECTION, "{:?}", began.elapsed());
+}
+
+pub fn the_manuals_iptables_rules_open_a_firewall_that_drops(lab: &mut Lab) {
+    let manual = include_str!("../../../../docs/reference/egress-gateway.md");
+    let remedy: Vec<_> = manual.lines().filter_map(|line| line.strip_prefix("    iptables ")).collect();
+    let pod = Pod(1, 'a');
+    lab.objects.create_egress("walled", &[pod], of_pools(1));
+    lab.replicas.move_to("walled", &of_pools(1), 2);
+    let routes = [V4, V6].map(|family| Route::new(pod, Outside, family));
+    let _traffic = Ticker::start(routes, |routes| {
+        for route in routes {
+            drop(route.tcp());
+        }
+        Duration::from_millis(200)
+    });
+    let programs = ["iptables-nft", "ip6tables-nft"];
+    for node in [Node(1), Node(2)] {
+        for program in programs {
+            let close = format!("{program} -P FORWARD DROP; {program} -A INPUT -p udp --dport 8479 -j DROP");
+            lab.change(node, &close, &format!("{program} -P FORWARD ACCEPT; {program} -F"));
+        }
+    }
+    lab.objects.expect_fault("walled", "Filtered");
+    for node in [Node(1), Node(2)] {
+        for program in programs {
+            remedy.iter().for_each(|arguments| _ = node.shell(&format!("{program} {arguments}")));
+        }
+    }
+    for family in [V4, V6] {
+        Route::new(pod, Outside, family).expect_source(of_pools(1)[family]);
+    }
+    lab.objects.expect_no_fault("walled");
 }

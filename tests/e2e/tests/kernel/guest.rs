@@ -44,7 +44,7 @@ impl Fixture for Guest {
         let outcome = catch_unwind(AssertUnwindSafe(|| function(self)));
         if outcome.is_err() {
             self.lab.diagnose(name);
-            println!("{}", self.shell("tail /run/node*/log || true; ip -all netns exec ip -brief address; ip netns exec node6 sh -c 'nft list ruleset | grep -B3 \"packets [1-9]\"; ip neigh; ip route; cat /proc/net/nf_conntrack'; ip -n pod6a neigh"));
+            println!("{}", self.shell("tail /run/node*/log; ip -all netns exec ip -brief address || true"));
         }
         for node in NODES {
             self.stop_agent(node, "TERM");
