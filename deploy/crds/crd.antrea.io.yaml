@@ -115,7 +115,7 @@ spec:
                       minimum: 1
                       type: integer
                     holdTimeSeconds:
-                      description: Ignored by Holdfast, which offers a hold time of 3 seconds.
+                      description: "The hold time to offer: 3 by default, and at least."
                       format: int32
                       maximum: 65535
                       minimum: 0
@@ -128,7 +128,7 @@ spec:
                       type: integer
                     multihopTTL:
                       default: 1
-                      description: The IP TTL of the session's packets.
+                      description: The IP TTL of the session's packets. For iBGP, 1 means no limit.
                       format: int32
                       maximum: 255
                       minimum: 1
@@ -209,7 +209,7 @@ spec:
           status:
             properties:
               conditions:
-                description: The Accepted, Supported, Authenticated and AppliedToAll conditions.
+                description: The Accepted, Supported, Authenticated, AppliedToAll and SessionsAllowed conditions.
                 items:
                   properties:
                     lastTransitionTime:

@@ -264,6 +264,22 @@ spec:
           annotations:
             summary: "{{ $value }} egress IP(s) are blocked and need an operator."
             description: "Read the Egress's IPAssigned condition. Look for an IP conflict, a misconfigured static IP or a missing interface."
+        - alert: HoldfastEgressTrafficLost
+          expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"NoRules|Dropped|Misdirected"}) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "The connections of {{ $value }} egress IP(s) do not pass."
+            description: "`kubectl holdfast egress list` says on which Node they stop, and at which step."
+        - alert: HoldfastEgressTrafficDegraded
+          expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"PortsExhausted|AgentMissing|Filtered|Unanswered"}) > 0
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Some connections of {{ $value }} egress IP(s) fail."
+            description: "Read the Egress's TrafficPasses condition. The cause may be a server, a NetworkPolicy or one busy Pod."
         - alert: HoldfastEgressPending
           expr: max by (namespace) (holdfast_gateway_addresses{state="pending"}) > 0
           for: 5m
@@ -311,4 +327,4 @@ spec:
             severity: warning
           annotations:
             summary: "SNAT fails for new connections on the Node of {{ $labels.pod }}, probably from source port exhaustion."
-            description: "Find the busiest Egress on that Node. Make its Pods reuse connections, or split them across several Egresses."
+            description: "`kubectl holdfast egress list` names the Egress and its busiest Pod. Make that Pod reuse connections."

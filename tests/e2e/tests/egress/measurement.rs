@@ -90,7 +90,7 @@ pub fn one_connection_that_waits_is_enough(lab: &mut Lab) {
     lab.objects.create_egress("one", &[pod], of_pools(1));
     lab.replicas.move_to("one", &of_pools(1), 2);
     Route::new(pod, Outside, V4).expect_source(egress_ip);
-    lab.change(Router, &format!("ip route add {egress_ip} via 10.88.1.3"), &format!("ip route delete {egress_ip}"));
+    lab.change(Router, &format!("ip route add {egress_ip} via 10.88.3.1"), &format!("ip route delete {egress_ip}"));
     let began = Instant::now();
     pod.shell(&format!("timeout 20 bash -c ': </dev/tcp/{}/{PORT}' >/dev/null 2>&1 &", Outside.addresses()[V4]));
     lab.objects.expect_fault("one", "Misdirected");
