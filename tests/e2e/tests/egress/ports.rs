@@ -176,8 +176,9 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
     let cases = [(V4, 600..630), (V4, 10_000..11_000), (V6, 10_000..12_500)];
     let send_all = || {
         let all = cases.iter().flat_map(|it| PODS.map(|pod| (pod, it))).flat_map(|(pod, (family, ports))| {
-            let seen = send_from_ports(pod, &servers[*family], ports.clone());
-            assert_eq!(seen.len(), ports.len(), "{pod} sends from {ports:?}");
+            // A Node that gets the IP converts the connections of its own Pods just afterwards.
+            let send = || send_from_ports(pod, &servers[*family], ports.clone());
+            let seen = until(&format!("{pod} sends from {ports:?}"), send, |seen| seen.len() == ports.len());
             assert!(seen.iter().all(|(own, seen)| (*own < 1024) == (*seen < 1024)));
             seen.into_iter().map(move |(own, seen)| ((*family, seen), (pod, own)))
         });
