@@ -128,6 +128,16 @@ impl FreeSpace {
         is_changed
     }
 
+    /// The same for one address, which leaves the others as they are.
+    pub fn set_address_withheld(&mut self, address: IpAddr, is_withheld: bool) -> bool {
+        let Some(span) = self.span_mut(address) else { return false };
+        let before = span.idle.count();
+        let is_changed = span.set_address_withheld(number(address), is_withheld);
+        let after = span.idle.count();
+        self.idle = (self.idle - before).saturating_add(after);
+        is_changed
+    }
+
     /// Whether it is an address of the pool, and withheld.
     pub fn is_withheld(&self, address: IpAddr) -> bool {
         self.span(address).is_some_and(|span| span.withheld.contains(number(address)))
@@ -135,9 +145,18 @@ impl FreeSpace {
 
     /// The withheld addresses, held or not, ascending.
     pub fn withheld(&self) -> impl Iterator<Item = Range> + '_ {
-        self.by_address.iter().map(|&place| &self.spans[place as usize]).flat_map(|span| {
+        self.list_runs(|span| &span.withheld)
+    }
+
+    /// Those of them that are not held.
+    pub fn list_idle(&self) -> impl Iterator<Item = Range> + '_ {
+        self.list_runs(|span| &span.idle)
+    }
+
+    fn list_runs(&self, select: fn(&Span) -> &RunSet) -> impl Iterator<Item = Range> + '_ {
+        self.by_address.iter().map(|&place| &self.spans[place as usize]).flat_map(move |span| {
             let family = span.range.family();
-            span.withheld
+            select(span)
                 .runs()
                 .filter_map(move |(first, last)| Range::new(family.address(first)?, family.address(last)?))
         })

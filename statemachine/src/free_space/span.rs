@@ -246,6 +246,19 @@ impl Span {
         true
     }
 
+    /// The same for one address, in logarithmic time.
+    pub(super) fn set_address_withheld(&mut self, x: u128, is_withheld: bool) -> bool {
+        let is_changed = if is_withheld { self.withheld.insert(x, x) } else { self.withheld.remove(x, x) };
+        if is_withheld && self.free.contains(x) {
+            self.hold(x);
+            self.idle.insert(x, x);
+        } else if !is_withheld && self.idle.remove(x, x) {
+            self.release(x);
+            self.mark(x);
+        }
+        is_changed
+    }
+
     fn make_layers(&mut self) {
         let mut staying = self.free.clone();
         for (first, last) in self.leaving.runs() {

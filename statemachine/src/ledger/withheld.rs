@@ -9,7 +9,7 @@ use crate::change::Event;
 use crate::command::{Extended, Grant, Owner, PodOwner, PutNode, PutPool};
 use crate::free_space::FreeSpace;
 use crate::holder::Holder;
-use crate::object::{ObjectId, Source};
+use crate::object::{ObjectId, PoolId, Source};
 use crate::outcome::{Outcome, Rejection};
 use crate::row::{NodeAddresses, NodeRow, PoolExclusions};
 use crate::{Action, Range, Withheld};
@@ -20,9 +20,12 @@ const NOTED_MAX: usize = 16;
 impl Ledger {
     /// Why no new holder gets an address of a pool: R25.1. Somebody may hold it all the same.
     pub fn withheld(&self, address: IpAddr) -> Option<Withheld> {
-        let pool = self.spaces().pool_with(address)?;
-        let all = self.derived().withheld(self.tables(), pool, &[Range::new(address, address)?]);
-        all.into_iter().find(|(range, _)| range.contains(address)).map(|(_, why)| why)
+        self.derived().find_withheld(self.tables(), self.spaces().pool_with(address)?, address)
+    }
+
+    /// The withheld addresses of a pool that nobody holds, ascending. They do not count in its usage.
+    pub fn list_idle(&self, pool: &PoolId) -> impl Iterator<Item = Range> + '_ {
+        self.spaces().pool(pool).into_iter().flat_map(FreeSpace::list_idle)
     }
 
     /// Why an owner cannot have an address that [`Ledger::taken_by`] leaves to it: R25.3, R25.4.

@@ -155,6 +155,11 @@ impl Spaces {
         self.pools.get_mut(pool).is_some_and(|space| space.set_withheld(withheld))
     }
 
+    /// Returns whether that changes anything.
+    pub(super) fn set_address_withheld(&mut self, pool: &PoolId, address: IpAddr, is_withheld: bool) -> bool {
+        self.pools.get_mut(pool).is_some_and(|space| space.set_address_withheld(address, is_withheld))
+    }
+
     pub(super) fn set_retired(&mut self, pool: &PoolId, before: &[Range], now: &[Range]) {
         self.retired.replace(before, now, pool);
     }

@@ -15,6 +15,7 @@ impl Derive for Clock {
     fn derive(derived: &mut Derived, tables: &Tables, (): &(), old: Option<&Clock>, new: Option<&Clock>) {
         if old.map(|clock| clock.rules) != new.map(|clock| clock.rules) {
             derived.withhold_in_all(tables);
+            derived.scheduler.set_prefers_zoned_nodes(rules::prefers_zoned_nodes(tables.clock().rules));
         }
     }
 }
@@ -34,22 +35,26 @@ impl Derive for NodeAddresses {
         for address in now {
             insert_into(&mut derived.nodes_by_address, address, node.clone());
         }
-        let pools = before.iter().chain(now).filter_map(|address| derived.spaces.pool_with(*address));
-        for pool in pools.cloned().collect::<BTreeSet<PoolId>>() {
-            derived.withhold_in(tables, &pool);
+        for &address in before.iter().chain(now) {
+            let Some(pool) = derived.spaces.pool_with(address).cloned() else { continue };
+            let is_withheld = derived.find_withheld(tables, &pool, address).is_some();
+            if derived.spaces.set_address_withheld(&pool, address, is_withheld) {
+                derived.waiters.look_at_all();
+            }
         }
     }
 }
 
 impl Derived {
+    /// Why a pool withholds one of its addresses.
+    pub(in crate::ledger) fn find_withheld(&self, tables: &Tables, pool: &PoolId, address: IpAddr) -> Option<Withheld> {
+        let all = self.withheld(tables, pool, &[Range::new(address, address)?]);
+        all.into_iter().find(|(range, _)| range.contains(address)).map(|(_, why)| why)
+    }
+
     /// What a pool withholds and why, in the order of R25.1. The ranges may overlap, and lie outside the pool. Of the
     /// Nodes' addresses only those `within` these ranges are listed.
-    pub(in crate::ledger) fn withheld(
-        &self,
-        tables: &Tables,
-        pool: &PoolId,
-        within: &[Range],
-    ) -> Vec<(Range, Withheld)> {
+    fn withheld(&self, tables: &Tables, pool: &PoolId, within: &[Range]) -> Vec<(Range, Withheld)> {
         let Some(row) = tables.pools().get(pool).filter(|_| rules::avoids_conflicts(tables.clock().rules)) else {
             return Vec::new();
         };
