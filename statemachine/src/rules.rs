@@ -36,6 +36,11 @@ pub fn keeps_agents_of_deleted_nodes(in_force: Rules) -> bool {
     in_force >= 3
 }
 
+/// From cluster version 3 on, a zonal Egress prefers a free zone to a Node without a zone: R11.45.
+pub fn prefers_zoned_nodes(in_force: Rules) -> bool {
+    in_force >= 3
+}
+
 /// From version 2 on, a StatefulSet has a reservation for each network, and its ordinals take over the addresses that
 /// their first Pods have: R24.1 to R24.8.
 pub fn reserves_by_network(in_force: Rules) -> bool {

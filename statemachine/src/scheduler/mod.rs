@@ -57,6 +57,7 @@ pub struct Scheduler {
     unready_share: u32,
     /// The Egresses whose addresses go to different zones, with or without an address.
     zonal: BTreeSet<Name>,
+    prefers_zoned_nodes: bool,
     nodes: Slab<Node>,
     node_ids: BTreeMap<Name, u32>,
     pools: Slab<Pool>,
@@ -97,6 +98,7 @@ impl Scheduler {
             default_capacity: default_capacity.min(LARGEST_CAPACITY),
             unready_share: Settings::DEFAULT.unready_share,
             zonal: BTreeSet::new(),
+            prefers_zoned_nodes: false,
             nodes: Slab::new(),
             node_ids: BTreeMap::new(),
             pools: Slab::new(),
@@ -211,14 +213,14 @@ impl Scheduler {
         siblings.iter().filter(|other| **other != address).filter_map(|other| self.addresses[*other].node).collect()
     }
 
-    /// The Node to which an address without one goes: R11.13, R11.14, R11.16, R11.43.
+    /// The Node to which an address without one goes: R11.13, R11.14, R11.16, R11.43, R11.45.
     fn choose(&self, address: u32) -> Option<u32> {
-        self.choose_outside(address, &self.taken_zones(address), self.policy)
-            .or_else(|| self.choose_outside(address, &[], self.policy))
+        let mut lists = self.list_skipped_zones(address).into_iter().chain([Vec::new()]);
+        lists.find_map(|zones| self.choose_outside(address, &zones, self.policy))
     }
 
     /// The Node that a policy chooses of those outside of these zones.
-    fn choose_outside(&self, address: u32, zones: &[&Name], policy: Policy) -> Option<u32> {
+    fn choose_outside(&self, address: u32, zones: &[Option<&Name>], policy: Policy) -> Option<u32> {
         let ring = &self.rings[self.ring_of(address)?];
         let is_outside = |node: u32| !self.is_in(node, zones);
         // To ask each Node is much shorter than a walk along the ring that finds none.

@@ -81,7 +81,8 @@ impl Scheduler {
             return None;
         }
         let (key, passed) = (self.addresses[address].key, self.sibling_nodes(address));
-        let zones = Some(self.taken_zones(address)).filter(|zones| !self.is_in(own, zones)).unwrap_or_default();
+        let zones =
+            self.list_skipped_zones(address).into_iter().find(|zones| !self.is_in(own, zones)).unwrap_or_default();
         let mut to = ring.least(key, |node| !self.is_in(node, &zones) && !passed.contains(&node), &self.nodes);
         if to.is_none() && passed.contains(&own) {
             to = ring.least(key, |node| !self.is_in(node, &zones), &self.nodes);

@@ -23,19 +23,23 @@ impl Scheduler {
         }
     }
 
-    /// Moves an address that shares its zone with a sibling to another zone, if it can: R12.19.
+    /// Says whether zonal Egresses prefer a free zone to a Node without a zone. That moves nothing.
+    pub fn set_prefers_zoned_nodes(&mut self, prefers: bool) {
+        self.prefers_zoned_nodes = prefers;
+    }
+
+    /// Moves an address out of the zones that it would skip, if it can: R12.19.
     pub fn leave_taken_zone(&mut self, ip: IpAddr) -> Option<Decision> {
         let address = *self.address_ids.get(&ip)?;
-        let zones = self.taken_zones(address);
-        if self.addresses[address].pinned || !self.is_in(self.addresses[address].node?, &zones) {
-            return None;
-        }
-        let to = self.choose_outside(address, &zones, Policy::Spread)?;
+        let own = self.addresses[address].node.filter(|_| !self.addresses[address].pinned)?;
+        let mut lists = self.list_skipped_zones(address).into_iter().take_while(|zones| self.is_in(own, zones));
+        let to = lists.find_map(|zones| self.choose_outside(address, &zones, Policy::Spread))?;
         Some(self.relocate(address, to, MoveReason::Rebalance))
     }
 
-    /// The zones that have another address of the same Egress and family, if the Egress is zonal.
-    pub(super) fn taken_zones(&self, address: u32) -> Vec<&Name> {
+    /// The zones that an address skips while it has a choice, the longest list first. `None` stands for the Nodes
+    /// without a zone. There is no list unless its Egress is zonal.
+    pub(super) fn list_skipped_zones(&self, address: u32) -> Vec<Vec<Option<&Name>>> {
         let own = &self.addresses[address];
         if self.policy == Policy::ConsistentHash || !self.zonal.contains(&self.egresses[own.egress].name) {
             return Vec::new();
@@ -43,11 +47,13 @@ impl Scheduler {
         let others = self.egresses[own.egress].addresses.iter().filter(|other| **other != address);
         let others = others.map(|other| &self.addresses[*other]);
         let siblings = others.filter(|other| other.order.ip.is_ipv4() == own.order.ip.is_ipv4());
-        siblings.filter_map(|sibling| self.zone_of(sibling.node?)).collect()
+        let taken: Vec<_> = siblings.filter_map(|sibling| self.zone_of(sibling.node?)).map(Some).collect();
+        let with_unzoned = self.prefers_zoned_nodes.then(|| [&taken[..], &[None]].concat());
+        with_unzoned.into_iter().chain([taken]).collect()
     }
 
-    pub(super) fn is_in(&self, node: u32, zones: &[&Name]) -> bool {
-        !zones.is_empty() && self.zone_of(node).is_some_and(|zone| zones.contains(&zone))
+    pub(super) fn is_in(&self, node: u32, zones: &[Option<&Name>]) -> bool {
+        !zones.is_empty() && zones.contains(&self.zone_of(node))
     }
 
     fn zone_of(&self, node: u32) -> Option<&Name> {

@@ -278,11 +278,10 @@ impl Model {
     /// The address and where it goes, if it leaves a zone that it shares: R12.19.
     fn move_apart(&self, address: IpAddr) -> Option<(IpAddr, Name)> {
         let (row, at) = (&self.placements[&address], self.where_all_are());
-        let skipped = self.in_taken_zones(&at, address, &row.egress);
-        if row.pinned || !skipped.contains(&row.node) {
-            return None;
-        }
-        let open = self.open_nodes(&at, address, &row.egress, &self.grants[&address].pool, &skipped);
+        let lists =
+            self.list_skipped(&at, address, &row.egress).into_iter().filter(|it| !row.pinned && it.contains(&row.node));
+        let mut choices = lists.map(|it| self.open_nodes(&at, address, &row.egress, &self.grants[&address].pool, &it));
+        let open = choices.find(|it| !it.is_empty())?;
         Some((address, open.into_iter().min_by_key(|node| at.values().filter(|on| *on == node).count())?))
     }
 
@@ -297,7 +296,7 @@ impl Model {
                     continue;
                 }
                 let at = self.where_all_are();
-                let skipped = Some(self.in_taken_zones(&at, address, &egress)).filter(|it| !it.contains(&node));
+                let skipped = self.list_skipped(&at, address, &egress).into_iter().find(|it| !it.contains(&node));
                 let mut open = self.open_nodes(&at, address, &egress, &pool, &skipped.unwrap_or_default());
                 // Its own Node counts as another even if it is not eligible.
                 let siblings = self.placements.iter().filter(|(other, row)| **other != address && row.egress == egress);

@@ -97,10 +97,10 @@ impl Model {
         met
     }
 
-    /// The Nodes in the zones that have another address of the Egress and family: R11.43.
-    pub(super) fn in_taken_zones(&self, at: &BTreeMap<IpAddr, Name>, address: IpAddr, egress: &Name) -> Vec<Name> {
+    /// The Nodes that an address skips at first, and those that it still skips if no other is eligible: R11.43, R11.45.
+    pub(super) fn list_skipped(&self, at: &BTreeMap<IpAddr, Name>, address: IpAddr, egress: &Name) -> [Vec<Name>; 2] {
         if !self.spreads.contains(egress) || self.settings().policy == Policy::ConsistentHash {
-            return Vec::new();
+            return Default::default();
         }
         let zone = |node: &Name| {
             self.nodes.get(node)?.labels.get("topology.kubernetes.io/zone").filter(|zone| !zone.is_empty()).cloned()
@@ -108,7 +108,10 @@ impl Model {
         let siblings = self.egresses[egress].items.iter().filter_map(EgressItemRow::granted);
         let siblings = siblings.filter(|sibling| *sibling != address && sibling.is_ipv4() == address.is_ipv4());
         let taken: Vec<Name> = siblings.filter_map(|sibling| zone(at.get(&sibling)?)).collect();
-        self.nodes.keys().filter(|node| zone(node).is_some_and(|zone| taken.contains(&zone))).cloned().collect()
+        [self.clock.rules >= 3, false].map(|skips_unzoned| {
+            let is_skipped = |node: &&Name| zone(node).map_or(skips_unzoned, |zone| taken.contains(&zone));
+            self.nodes.keys().filter(is_skipped).cloned().collect()
+        })
     }
 
     /// The eligible Nodes that are not `skipped`, in the order of the ring: R11.9, R11.14.
@@ -136,10 +139,9 @@ impl Model {
 
     /// R11.13, R11.16
     fn choose(&self, at: &BTreeMap<IpAddr, Name>, address: IpAddr, egress: &Name, pool: &PoolId) -> Option<Name> {
-        let mut open = self.open_nodes(at, address, egress, pool, &self.in_taken_zones(at, address, egress));
-        if open.is_empty() {
-            open = self.open_nodes(at, address, egress, pool, &[]);
-        }
+        let lists = self.list_skipped(at, address, egress).into_iter().chain([Vec::new()]);
+        let open =
+            lists.map(|skipped| self.open_nodes(at, address, egress, pool, &skipped)).find(|it| !it.is_empty())?;
         if self.settings().policy == Policy::Spread {
             let load = |node: &Name| at.values().filter(|on| *on == node).count();
             return open.into_iter().min_by_key(|node| load(node));

@@ -19,6 +19,7 @@ on_both!(
     selectors_and_labels,
     siblings_on_different_nodes,
     siblings_in_different_zones,
+    a_free_zone_before_a_node_without_a_zone,
     spread_takes_the_emptiest,
     changing_the_policy,
     an_address_freed_loses_its_node,
@@ -201,6 +202,32 @@ fn siblings_on_different_nodes<M: Machine>() {
     let nodes = ["1.1.1.1", "2.2.2.1", "3.3.3.1"].map(|address| fixture.node_of(address));
     assert_ne!(nodes[0], nodes[1], "another eligible Node is there");
     assert_ne!(nodes[2], "none", "siblings' Nodes are better than none");
+}
+
+/// R11.45
+fn a_free_zone_before_a_node_without_a_zone<M: Machine>() {
+    let mut fixture = fixture::<M>(&[]);
+    fixture.pool(pool(external("y"), "", &["2.2.2.0/24"]));
+    fixture.act(raise_rules(3));
+    let in_zone =
+        |name: &str| PutNode { labels: [("topology.kubernetes.io/zone".into(), name.into())].into(), ..put_node(name) };
+    for node in [in_zone("a"), in_zone("b"), put_node("plain")] {
+        fixture.node(node);
+    }
+    for i in 0..4 {
+        let put = put_egress(&format!("e{i}"), i, vec![chosen_from("x"), chosen_from("y")]);
+        fixture.act(Action::Extended(Extended::ZonalEgress(put)));
+    }
+    let count_on_plain = |fixture: &Fixture<M>| {
+        let addresses = (0..4).flat_map(|i| fixture.egress_addresses(&format!("e{i}")));
+        addresses.filter(|it| fixture.node_of(it) == "plain").count()
+    };
+    assert_eq!(count_on_plain(&fixture), 0);
+    fixture.node(PutNode { ready: false, ..in_zone("b") });
+    assert_eq!(count_on_plain(&fixture), 4, "it is better than a taken zone");
+    fixture.node(in_zone("b"));
+    fixture.act(Action::Rebalance(Rebalance { max_moves: 100, at: None }));
+    assert_eq!(count_on_plain(&fixture), 0);
 }
 
 /// R11.43, R11.44, R12.18, R12.19

@@ -20,7 +20,7 @@ fn with_two_addresses(egress: &str, is_zonal: bool) -> Action {
     if is_zonal { Action::Extended(Extended::ZonalEgress(put)) } else { Action::PutEgress(put) }
 }
 
-/// Egresses with two addresses of one family on four Nodes, at cluster version 2.
+/// Egresses with two addresses of one family on four Nodes, at cluster version 2 or 3.
 pub fn zones(batch: usize) -> BoxedStrategy<Vec<Step>> {
     let zone = select(&["a", "a", "b", "b", "c", ""][..]);
     let change = prop_oneof![
@@ -33,13 +33,14 @@ pub fn zones(batch: usize) -> BoxedStrategy<Vec<Step>> {
         }),
         2 => action(),
     ];
-    vec((after(), change), 4..16)
-        .prop_map(move |changes| {
+    (vec((after(), change), 4..16), 2..=3_u32)
+        .prop_map(move |(changes, version)| {
             let pools = [("x", "10.1.0.0/29"), ("y", "10.1.0.16-10.1.0.19")]
                 .map(|(id, range)| Action::PutPool(PutPool { uid: name("u1"), ..pool(external(id), "", &[range]) }));
             let nodes = [("node1", "a"), ("node2", "a"), ("node3", "a"), ("node4", "b")]
                 .map(|(node, zone)| in_zone(node, zone, true));
-            let begin = [raise_rules(2)].into_iter().chain(pools).chain(nodes).chain([with_two_addresses("e1", true)]);
+            let begin =
+                [raise_rules(version)].into_iter().chain(pools).chain(nodes).chain([with_two_addresses("e1", true)]);
             batched(batch, begin.map(|action| (0, action)).chain(changes))
         })
         .boxed()
