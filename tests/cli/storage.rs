@@ -1,9 +1,10 @@
-//! Data directories on tmpfs, and on hostPath volumes.
+//! Data directories on tmpfs, on hostPath volumes, and on a full disk.
 
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
-use holdfast_test_support::{Process, command, free_addresses, run};
+use holdfast_api::Client;
+use holdfast_test_support::{LocalCluster, Process, command, eventually, free_addresses, requests, run};
 
 #[test]
 fn data_on_tmpfs_is_not_created_if_it_must_persist_and_else_causes_a_warning() {
@@ -46,4 +47,31 @@ fn init_volume_opens_only_an_empty_directory_or_a_replicas_to_the_group() {
         let file_mode = file.map(|name| directory.path().join(name).metadata().expect("it exists").mode() & 0o777);
         assert_eq!(file_mode == Some(0o660), file == Some("identity"));
     }
+}
+
+#[tokio::test]
+async fn the_history_can_be_shortened_on_a_full_disk_and_shrinks_at_rest() {
+    let mut cluster = LocalCluster::start(1, &[]);
+    let client = Client::new(&cluster.endpoints).expect("endpoints");
+    client.propose(requests::propose([requests::put_pool("p", "10.0.0.0/16")])).await.expect("an answer");
+    for batch in 0..20 {
+        let grants = (0..250).map(|number| requests::grant(&format!("vm-{batch}-{number}"), "p", None));
+        client.propose(requests::propose(grants)).await.expect("an answer");
+    }
+    cluster.kill(0);
+    cluster.start_replica_with(0, &["--disk-watermark", &fill_disk(&cluster.data(0))]);
+    let refused = cluster.holdfast(&["settings", "set", "--history-rows=1000", "--policy=spread"]);
+    assert!(refused.err.contains("disk space"), "{refused:#?}");
+    cluster.holdfast(&["settings", "set", "--history-rows=1000"]).expect(0);
+    eventually("the history has 1,000 rows", async || {
+        let ran = cluster.holdfast(&["watch", "--after=3900", "--limit=1"]);
+        ran.err.contains("compacted").then_some(())
+    })
+    .await;
+}
+
+/// A watermark of twice the free space. Below a quarter of it, nothing would be written.
+fn fill_disk(path: &std::path::Path) -> String {
+    let free = run(Command::new("df").args(["--output=avail", "--block-size=1"]).arg(path)).expect(0).out;
+    (2 * free.lines().nth(1).and_then(|it| it.trim().parse::<u64>().ok()).expect("a number")).to_string()
 }

@@ -1,4 +1,4 @@
-//! Proposes an entry when a deadline in the ledger expires and no client is writing.
+//! Proposes an entry when a deadline in the ledger expires, or the history is above its bounds, and no client is writing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,6 +46,7 @@ impl Timers {
             // After a long downtime, only a proposal has the wall clock confirmed, and so shows what is due.
             let is_new_term = std::mem::replace(&mut last_term, current) != current;
             let is_far_behind = time > 0 && wall_clock().saturating_sub(time) > BELIEVED_LEAD;
+            let wait = if self.store.has_trim_backlog() { Some(Duration::ZERO) } else { wait };
             if (wait == Some(Duration::ZERO) || (is_new_term && is_far_behind)) && has_room {
                 self.propose_empty().await;
             }

@@ -21,6 +21,11 @@ impl Store {
         self.apply_with(position, |_| Applied::default()).map(drop)
     }
 
+    /// Whether the history exceeds its bounds by more than the last entry could drop. Each further entry drops more.
+    pub fn has_trim_backlog(&self) -> bool {
+        self.has_trim_backlog.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn apply_with(
         &self,
         position: &[u8],
@@ -70,6 +75,7 @@ impl Store {
         index::write(&mut staged, &shared(&self.tail), &writer.feed.found, before, &mut meta)?;
         staged.commit(&meta, &mut writer.buffer)?;
         drop(audit);
+        self.has_trim_backlog.store(writer.feed.has_trim_backlog, Ordering::Relaxed);
         self.trimmed.fetch_add(lost, Ordering::Relaxed);
         {
             let mut tail = exclusive(&self.tail);

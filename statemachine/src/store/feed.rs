@@ -46,6 +46,8 @@ impl Bounds {
 pub(super) struct Feed {
     /// The pairs that this entry's changes add to the index.
     pub(super) found: Vec<IndexPair>,
+    /// Whether the last entry has left trimming to the next.
+    pub(super) has_trim_backlog: bool,
     /// The block of the oldest change kept, if it was read already.
     oldest: Vec<Change>,
     text: String,
@@ -93,7 +95,9 @@ impl Feed {
         let most = bounds.total - meta.history.count().min(bounds.rows);
         // A change has up to two records.
         let mut lost = trail.trim(staged, bounds.since, most, TRIM_MIN.max(2 * steps))?;
-        for _ in 0..TRIM_MIN.max(steps) {
+        let (kept_from, budget) = (meta.history.first, TRIM_MIN.max(steps));
+        self.has_trim_backlog = trail.exceeds_bounds(bounds.since, most);
+        for _ in 0..budget {
             let first = meta.history.first;
             let over = meta.history.count() > bounds.rows;
             if first >= fresh || (!over && self.oldest(staged.disk, first)?.at >= bounds.since) {
@@ -112,6 +116,9 @@ impl Feed {
                 self.oldest.clear();
             }
         }
+        // What the trail has just taken waits for the next entry, or each write to a full history would cost two.
+        let dropped = meta.history.first - kept_from;
+        self.has_trim_backlog |= dropped == budget || (dropped > 0 && steps == 0) || meta.history.count() > bounds.rows;
         trail.stage(staged)?;
         Ok(lost)
     }

@@ -84,6 +84,7 @@ pub struct Store {
     trail: RwLock<Trail>,
     /// See [`Store::history_trimmed`].
     trimmed: AtomicU64,
+    has_trim_backlog: AtomicBool,
     /// Locked during every write, so that there is one writer at a time.
     writer: Mutex<Writer>,
     /// The readers that have not read the whole store yet.

@@ -82,6 +82,7 @@ impl Store {
             tail: RwLock::new(tail),
             trail: RwLock::new(trail),
             trimmed: AtomicU64::new(0),
+            has_trim_backlog: AtomicBool::new(false),
             writer: Mutex::new(Writer::new(kinds)),
             views: Mutex::default(),
             previewing: AtomicBool::new(false),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use holdfast_statemachine::command::Extended;
+use holdfast_statemachine::command::{Extended, PutSettings};
 use holdfast_statemachine::{Action, Command};
 
 use crate::error::ProposeError;
@@ -114,9 +114,12 @@ fn is_short_of(voters: &[VoterSpace], bytes: u64) -> bool {
     !less.is_empty() && enough.len() <= voters.len() / 2
 }
 
-/// Whether an action frees something, or describes a Node, its agent or the end of a Pod. Every other one adds or moves
-/// rows.
+/// Whether an action frees something, bounds the history, or describes a Node, its agent or the end of a Pod. Every
+/// other one adds or moves rows.
 fn frees_or_describes(action: &Action) -> bool {
+    if let Action::PutSettings(put) = action {
+        return PutSettings { history_rows: None, history_age: None, force: false, ..*put } == PutSettings::default();
+    }
     matches!(
         action,
         Action::ReleaseGrant(_)

@@ -146,6 +146,11 @@ impl Trail {
         Ok(dropped)
     }
 
+    /// Whether [`Trail::trim`] has anything left to drop.
+    pub(super) fn exceeds_bounds(&self, since: Millis, most: u64) -> bool {
+        self.queues.older_than(since).is_some() || self.queues.fullest(most).is_some()
+    }
+
     /// Adds the head and the queues to the batch, as far as the entry has changed them.
     pub(super) fn stage(&mut self, staged: &mut StagedBatch<'_>) -> Result<(), StoreError> {
         let mut replace = |key: &[u8], new: Option<Vec<u8>>| {
