@@ -1,11 +1,15 @@
 //! A watch that continues after its connection is lost.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use futures::future::{join_all, pending};
 use tonic::Streaming;
 
 use super::{BACKOFF, Client, ClientError, Repeat, ledger};
 use crate::v1::{WatchRequest, WatchResponse};
+
+/// How often a watch without a connection asks whether the endpoints have another Raft cluster.
+const RESTORE_CHECK: Duration = Duration::from_secs(1);
 
 /// The changes after a revision. It resumes after a lost connection.
 #[derive(Debug)]
@@ -21,13 +25,16 @@ impl Watch {
     }
 
     /// Waits for the next changes. After a lost connection, the watch resumes at any endpoint. It fails only if no
-    /// endpoint answers within the client's timeout, if the next changes are no longer kept, or if the request is not
-    /// allowed.
+    /// endpoint answers within the client's timeout, if the next changes are no longer kept, if the cluster was restored,
+    /// or if the request is not allowed.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
         loop {
             let stream = match &mut self.stream {
                 Some(stream) => stream,
-                None => self.stream.insert(connect(&self.client, &self.request).await?),
+                None => self.stream.insert(tokio::select! {
+                    opened = connect(&self.client, &self.request) => opened?,
+                    error = await_restore(&self.client) => return Err(error),
+                }),
             };
             match stream.message().await {
                 Ok(Some(response)) => {
@@ -59,6 +66,23 @@ async fn connect(client: &Client, request: &WatchRequest) -> Result<Streaming<Wa
                 tokio::time::sleep(BACKOFF).await;
             }
             opened => return opened,
+        }
+    }
+}
+
+/// Ends once the endpoints answer only for another Raft cluster than the one that the client has found there.
+async fn await_restore(client: &Client) -> ClientError {
+    let Some(own) = client.cluster.as_ref().and_then(|it| it.to_str().ok()) else { return pending().await };
+    let unbound = Client { cluster: None, ..client.clone() };
+    loop {
+        tokio::time::sleep(RESTORE_CHECK).await;
+        let answers = join_all(unbound.endpoints.iter().map(|it| unbound.identify(it, RESTORE_CHECK))).await;
+        let found: Vec<String> = answers.into_iter().flatten().flatten().collect();
+        if let Some(other) = found.first().filter(|_| found.iter().all(|it| it != own)) {
+            let why = format!(
+                "Raft cluster {own} was replaced by {other}, as by a restore: list again, and watch from there"
+            );
+            return ClientError::Refused { why };
         }
     }
 }

@@ -11,6 +11,7 @@
 //! | `router` | forwards a change to the leader |
 //! | `outside` | forwards a change from a replica that is not a member yet |
 //! | `removal` | detects that this replica was removed |
+//! | `rivals` | detects that another replica was restored, too |
 //! | `succession` | detects that a restored cluster has superseded this one |
 
 mod change;
@@ -18,6 +19,7 @@ mod changer;
 pub(crate) mod cluster_version;
 mod outside;
 mod removal;
+mod rivals;
 pub(crate) mod rollback_window;
 mod router;
 mod succession;
@@ -28,6 +30,7 @@ pub use change::MemberChange;
 pub(crate) use changer::{Made, MemberChanger};
 pub(crate) use outside::ask_group;
 pub(crate) use removal::{Removal, refuse_removed};
+pub(crate) use rivals::RivalCheck;
 pub(crate) use router::ChangeRouter;
-pub(crate) use succession::{Succession, refuse_superseded};
+pub(crate) use succession::{Succession, mark_superseded, refuse_superseded};
 pub(crate) use transfer::LeadershipTransfer;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_api::raft::v1::IdentifyResponse;
 
+use super::rivals::RivalCheck;
 use crate::election::LeaderContact;
 use crate::error::Error;
 use crate::lifecycle::Lifecycle;
@@ -21,6 +22,7 @@ pub(crate) struct Succession {
     pub(crate) data_dir: PathBuf,
     pub(crate) raft: Raft,
     pub(crate) inviter: Inviter,
+    pub(crate) rival_check: RivalCheck,
     pub(crate) contact: Arc<LeaderContact>,
     pub(crate) lifecycle: Lifecycle,
 }
@@ -31,10 +33,7 @@ impl Succession {
     pub(crate) async fn watch(self) {
         loop {
             if let Some(what) = self.successor().await {
-                if let Err(error) = Marker::Superseded.write(&self.data_dir, &what) {
-                    tracing::error!(%error, "cannot write the `superseded` marker");
-                }
-                return self.lifecycle.fail(&Error::Superseded { path: self.data_dir, what, name: self.name });
+                return self.lifecycle.fail(&mark_superseded(&self.data_dir, &self.name, what));
             }
             loop {
                 let heard = self.contact.last_followed();
@@ -54,6 +53,9 @@ impl Succession {
             nodes.map(|(node, member)| (*node, member.clone())).collect::<BTreeMap<NodeId, Member>>()
         });
         let members = members.await.ok()?;
+        if members.keys().eq([&self.node]) {
+            return self.rival_check.find_rival(false).await;
+        }
         let own = self.inviter.peers.cluster()?;
         let mut answers = FuturesUnordered::new();
         for (_, member) in members.iter().filter(|(node, _)| **node != self.node) {
@@ -83,6 +85,14 @@ fn supersedes(answer: &IdentifyResponse, own: ClusterId, members: &BTreeMap<Node
     }
     let was_restored = !answer.former.is_empty();
     was_restored && answer.cluster > own.0 && members.values().any(|member| member.name == answer.name)
+}
+
+/// Keeps a replica from starting again, and returns the error with which it stops.
+pub(crate) fn mark_superseded(data_dir: &Path, name: &str, what: String) -> Error {
+    if let Err(error) = Marker::Superseded.write(data_dir, &what) {
+        tracing::error!(%error, "cannot write the `superseded` marker");
+    }
+    Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }
 }
 
 /// Refuses the data directory of a replica whose cluster was superseded.

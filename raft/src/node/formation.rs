@@ -20,6 +20,7 @@ use tonic::Status;
 
 use super::replica::Replica;
 use crate::error::Error;
+use crate::membership::mark_superseded;
 use crate::network::{Inviter, wire};
 use crate::status::Phase;
 use crate::storage::data_dir::ClusterRecord;
@@ -66,6 +67,10 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
     if let Some(group) = group {
         let is_half_formed = is_first && replica.log.is_unused() && !group.founders.is_empty();
         if !is_half_formed {
+            let is_alone = replica.membership().membership().nodes().count() == 1;
+            if is_alone && let Some(what) = replica.rival_check().find_rival(true).await {
+                return replica.lifecycle.fail(&mark_superseded(&replica.config.data_dir, &replica.config.name, what));
+            }
             let _joining = replica.group.lock().await;
             if let Err(error) = replica.begin(&group).await {
                 replica.lifecycle.fail(&error);

@@ -280,6 +280,7 @@ impl pb::peer_server::Peer for PeerService {
             cluster: replica.peers.cluster().map_or(0, |cluster| cluster.0),
             empty: replica.log.is_unused(),
             former: replica.former.0.iter().copied().collect(),
+            is_starting: replica.running().is_none(),
             build: Some(wire::build()),
             membership: wire::membership(&replica.membership())
                 .map_err(|error| Status::internal(error.to_string()))?

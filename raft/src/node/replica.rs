@@ -17,7 +17,7 @@ use crate::lifecycle::{Lifecycle, Tasks};
 use crate::log::LogStore;
 use crate::membership::cluster_version::MemberBuilds;
 use crate::membership::rollback_window::RollbackWindow;
-use crate::membership::{refuse_removed, refuse_superseded};
+use crate::membership::{RivalCheck, refuse_removed, refuse_superseded};
 use crate::network::{Inviter, Peers};
 use crate::snapshot::{SnapshotBuilder, SnapshotDir, Transfers};
 use crate::state_machine::StateMachine;
@@ -170,6 +170,15 @@ impl Replica {
     /// The last committed membership that this replica has applied.
     pub(crate) fn membership(&self) -> StoredMembership {
         Position::decode(self.store.position().as_deref()).unwrap_or_default().membership
+    }
+
+    pub(crate) fn rival_check(&self) -> RivalCheck {
+        RivalCheck {
+            name: self.config.name.clone(),
+            initial_members: self.config.initial_members.clone(),
+            former: self.former.0.clone(),
+            inviter: self.inviter(),
+        }
     }
 
     pub(crate) fn inviter(&self) -> Inviter {

@@ -249,6 +249,7 @@ impl Startup<'_> {
             data_dir: replica.config.data_dir.clone(),
             raft: self.raft.clone(),
             inviter: replica.inviter(),
+            rival_check: replica.rival_check(),
             contact: replica.contact.clone(),
             lifecycle: replica.lifecycle.clone(),
         }

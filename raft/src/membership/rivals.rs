@@ -1,0 +1,44 @@
+//! Detects that several replicas were restored, each as a Raft cluster of its own. All would allocate the same IPs.
+//!
+//! A restored replica knows no other member, so it asks the initial members.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use holdfast_api::raft::v1::IdentifyResponse;
+
+use crate::network::{Inviter, wire};
+use crate::types::{ClusterId, NodeId};
+
+pub(crate) struct RivalCheck {
+    pub(crate) name: String,
+    pub(crate) initial_members: Vec<(String, String)>,
+    /// The members of the clusters from which this replica was restored.
+    pub(crate) former: BTreeSet<NodeId>,
+    pub(crate) inviter: Inviter,
+}
+
+impl RivalCheck {
+    /// For the only member of a cluster: says to which other restored replica it must give way, if to any.
+    pub(crate) async fn find_rival(&self, is_starting: bool) -> Option<String> {
+        let others = self.initial_members.iter().filter(|(name, _)| *name != self.name && !self.former.is_empty());
+        let answers = join_all(others.map(async |(name, address)| {
+            self.inviter.identify(address).await.ok().filter(|answer| answer.name == *name)
+        }));
+        let rival = answers.await.into_iter().flatten().find(|answer| self.gives_way_to(answer, is_starting))?;
+        let (name, cluster) = (rival.name, ClusterId(rival.cluster));
+        Some(format!("only one replica may be restored, and {name} was restored too, as Raft cluster {cluster}"))
+    }
+
+    /// Of two replicas that each run this check, exactly one gives way.
+    fn gives_way_to(&self, other: &IdentifyResponse, is_starting: bool) -> bool {
+        let membership = wire::membership_of(&other.membership).unwrap_or_default();
+        let members: Vec<_> = membership.membership().nodes().map(|(_, member)| &member.name).collect();
+        // The cluster that this one supersedes stops by itself.
+        let is_superseded = self.former.contains(&other.node) || members.contains(&&self.name);
+        let was_restored = !other.former.is_empty() && !other.empty;
+        was_restored
+            && !is_superseded
+            && (members.len() > 1 || (is_starting, &self.name) > (other.is_starting, &other.name))
+    }
+}
