@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::process::{Command, Stdio};
 
-use holdfast_test_support::{LocalCluster, command, run};
+use holdfast_test_support::{LocalCluster, Process, Ran, command, run};
 
 #[test]
 fn a_backup_arrives_where_it_is_sent_or_the_command_fails() {
@@ -65,4 +65,76 @@ fn the_advice_for_a_missing_log_keeps_the_data_of_an_only_member() {
     run(command().args(["snapshot", "restore", "--replace", "--data-dir"]).arg(&data).args(snapshot)).expect(0);
     group.start_replica(0);
     assert!(group.holdfast(&["settings", "get"]).expect(0).out.contains("spread"));
+}
+
+fn restore(file: &std::path::Path, data_dir: &std::path::Path, name: &str) -> Ran {
+    run(command().args(["snapshot", "restore", "--replace", "--name", name]).arg(file).arg("--data-dir").arg(data_dir))
+}
+
+#[test]
+fn a_slip_in_a_path_deletes_and_moves_nothing() {
+    let (mut group, directory) = (LocalCluster::start(1, &[]), tempfile::tempdir().expect("a directory"));
+    let (backup, leftover) = (directory.path().join("backup"), directory.path().join(".holdfast-partial-killed"));
+    fs::write(&leftover, "a part").expect("writes");
+    group.holdfast(&["snapshot", "save", backup.to_str().expect("text")]).expect(0);
+    assert!(!leftover.exists());
+    group.kill(0);
+    for (number, files) in
+        [&["staging/notes"][..], &["a/identity", "a/lock"], &["lock", "notes"], &["identity", "id_rsa"]]
+            .iter()
+            .enumerate()
+    {
+        let wrong = directory.path().join(number.to_string());
+        for file in files.iter().map(|it| wrong.join(it)) {
+            fs::create_dir_all(file.with_file_name("")).and_then(|()| fs::write(file, "mine")).expect("writes");
+        }
+        assert!(restore(&backup, &wrong, "a").expect(2).err.contains("not the data directory"));
+        run(command().args(["snapshot", "set-aside", "--data-dir"]).arg(&wrong)).expect(2);
+        assert!(files.iter().all(|it| wrong.join(it).exists()));
+    }
+    let notes = group.data(0).join("staging/notes");
+    fs::create_dir(notes.with_file_name("")).and_then(|()| fs::write(&notes, "mine")).expect("writes");
+    assert!(restore(&backup, &group.data(0), "a").expect(2).err.contains("staging/notes") && notes.exists());
+
+    let certs = || {
+        run(command()
+            .args(["certs", "--rotate-authority", "--replica=a=localhost", "--dir"])
+            .arg(directory.path().join("certs")))
+        .expect(0)
+    };
+    certs();
+    let notes = directory.path().join("certs/ca/notes");
+    fs::write(&notes, "mine").expect("writes");
+    certs();
+    assert!(notes.exists());
+}
+
+#[test]
+fn of_replicas_that_were_all_restored_the_first_to_start_serves() {
+    let (mut group, directory) = (LocalCluster::start(3, &[]), tempfile::tempdir().expect("a directory"));
+    let backup = directory.path().join("backup");
+    group.holdfast(&["snapshot", "save", backup.to_str().expect("text")]).expect(0);
+    group.holdfast(&["settings", "set", "--default-capacity", "9"]).expect(0);
+    let mut watch = Process::start(command().args([
+        "watch",
+        "--after=0",
+        "--timeout=5m",
+        "--endpoints",
+        &group.endpoints.join(","),
+    ]));
+    watch.line(|line| line.contains("settings"));
+    for at in 0..3 {
+        group.kill(at);
+        assert!(restore(&backup, &group.data(at), LocalCluster::name(at)).expect(0).err.contains("member add"));
+    }
+    group.start_replica(1);
+    group.holdfast(&["settings", "set", "--policy", "spread"]).expect(0);
+    for at in [0, 2] {
+        group.start_replica(at);
+        let replica = group.replicas[at].as_mut().expect("it was started");
+        replica.line(|line| line.contains("b was restored too") && line.contains("member add"));
+        assert_eq!(replica.end(), 1);
+    }
+    assert!(group.holdfast(&["settings", "get"]).expect(0).out.contains("spread"));
+    watch.line(|line| line.contains("as by a restore"));
 }

@@ -8,7 +8,7 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
-use super::bundle::{AUTHORITIES, AUTHORITY, CERTIFICATE, Files, KEY, Wanted};
+use super::bundle::{AUTHORITIES, AUTHORITY, CERTIFICATE, FORMER, Files, KEY, NEXT_CERTIFICATE, NEXT_KEY, Wanted};
 use super::issued::Issued;
 use crate::failure::Failure;
 
@@ -21,10 +21,6 @@ const SKEW: Duration = Duration::minutes(10);
 /// How long everybody has to read new certificates. Kubernetes needs up to two minutes to update the
 /// files of a Secret, and replicas look at them every two seconds.
 const SPREAD: Duration = Duration::hours(1);
-
-const NEXT_CERTIFICATE: &str = "next.crt";
-const NEXT_KEY: &str = "next.key";
-const FORMER: &str = "former.crt";
 
 /// The current CA and, during a rotation, the next or the previous one.
 pub struct Authority {

@@ -14,6 +14,10 @@ pub const CERTIFICATE: &str = "tls.crt";
 pub const KEY: &str = "tls.key";
 /// The CA bundle.
 pub const AUTHORITIES: &str = "ca.crt";
+/// The files that a CA has only while it is rotated.
+pub const NEXT_CERTIFICATE: &str = "next.crt";
+pub const NEXT_KEY: &str = "next.key";
+pub const FORMER: &str = "former.crt";
 
 /// The name prefix of the Secrets.
 pub const SECRETS: &str = "holdfast-";

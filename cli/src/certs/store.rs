@@ -12,7 +12,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 use serde_json::json;
 
-use super::bundle::{AUTHORITIES, CERTIFICATE, Files, PUBLIC, SECRETS};
+use super::bundle::{AUTHORITIES, CERTIFICATE, FORMER, Files, NEXT_CERTIFICATE, NEXT_KEY, PUBLIC, SECRETS};
 use crate::failure::Failure;
 
 /// No object has this version, so whoever writes with it creates the Secret or fails.
@@ -136,12 +136,8 @@ fn write_directory(directory: &Path, files: &Files) -> std::io::Result<()> {
         file.as_file().sync_all()?;
         file.persist(directory.join(name))?;
     }
-    // A file that is no longer wanted, such as the key of an authority that has replaced another.
-    for entry in std::fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.file_name().is_some_and(|name| !files.contains_key(&*name.to_string_lossy())) {
-            std::fs::remove_file(path)?;
-        }
-    }
+    // These end with a rotation. Any other file may be the user's.
+    let unwanted = [NEXT_CERTIFICATE, NEXT_KEY, FORMER].into_iter().filter(|name| !files.contains_key(*name));
+    unwanted.map(|name| directory.join(name)).filter(|path| path.exists()).try_for_each(std::fs::remove_file)?;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Where a backup is written to and read from: a file, a pipe, a device, or `-`.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, DirEntry, File, Metadata};
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
@@ -12,6 +12,9 @@ use crate::failure::Failure;
 
 /// The most symbolic links in a row, as in Linux.
 const LINKS_MAX: usize = 40;
+
+/// How the names of temporary files begin.
+pub const PARTIAL: &str = ".holdfast-partial-";
 
 /// Where a backup goes. Nothing is written there before the whole backup is verified.
 pub enum Destination {
@@ -53,7 +56,7 @@ impl Destination {
     /// A file for the backup until it is verified. Only its owner may read it.
     pub fn temporary(&self) -> io::Result<NamedTempFile> {
         match self {
-            Destination::File(path) => NamedTempFile::new_in(directory(path)).map_err(at(path)),
+            Destination::File(path) => create_partial(directory(path)).map_err(at(path)),
             Destination::Stream(_) | Destination::Stdout => spool(),
         }
     }
@@ -82,11 +85,27 @@ pub fn stream(path: &Path) -> io::Result<Option<File>> {
     is_stream.then(|| File::open(path).map_err(at(path))).transpose()
 }
 
+/// Creates a temporary file, and removes those that a killed process has left in the directory: nobody has their lock.
+pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {
+    let is_partial = |it: &DirEntry| {
+        it.file_name().to_string_lossy().starts_with(PARTIAL) && it.file_type().is_ok_and(|it| it.is_file())
+    };
+    for path in directory.read_dir().into_iter().flatten().flatten().filter(is_partial).map(|it| it.path()) {
+        if File::open(&path).is_ok_and(|it| it.try_lock().is_ok()) {
+            drop(fs::remove_file(path));
+        }
+    }
+    let file = tempfile::Builder::new().prefix(PARTIAL).tempfile_in(directory)?;
+    // On a file system without locks, nothing is removed above.
+    drop(file.as_file().lock());
+    Ok(file)
+}
+
 /// A temporary file. A container with a read-only root can still write to `/dev/shm`.
 pub fn spool() -> io::Result<NamedTempFile> {
-    NamedTempFile::new().or_else(|error| {
+    create_partial(&std::env::temp_dir()).or_else(|error| {
         let advice = |_| io::Error::other(format!("{error}: set TMPDIR to a directory with room for the backup"));
-        NamedTempFile::new_in("/dev/shm").map_err(advice)
+        create_partial(Path::new("/dev/shm")).map_err(advice)
     })
 }
 

@@ -109,7 +109,7 @@ pub async fn run(args: SnapshotArgs) -> Result<(), Failure> {
         }
         SnapshotVerb::Inspect { file, output } => output::say(summary(&inspect(&file)?, output)?),
         SnapshotVerb::Restore(args) => restore(args).await,
-        SnapshotVerb::SetAside { data_dir } => DataDir::of_replica(&data_dir)?.set_aside(),
+        SnapshotVerb::SetAside { data_dir } => DataDir::lock(&data_dir)?.set_aside(),
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use holdfast_statemachine::{Revision, Rules, snapshot};
+use holdfast_statemachine::{Revision, Rules};
 use serde::Serialize;
 
-use super::directory::meta_of;
+use super::directory::{meta_of, read_verified};
 use crate::error::Error;
 
 /// What a snapshot file has.
@@ -32,7 +32,7 @@ pub struct Contents {
 impl Contents {
     /// Reads a whole file, and refuses it if any byte is not as it was written.
     pub fn read(file: &Path) -> Result<Contents, Error> {
-        let info = snapshot::verify(file).map_err(|error| Error::store(file.display().to_string(), error))?;
+        let info = read_verified(file, &file.display().to_string())?;
         let position = meta_of(&info)?;
         let nodes = position.last_membership.membership().nodes();
         let mut members: Vec<String> = nodes.map(|(_, member)| member.name.clone()).collect();

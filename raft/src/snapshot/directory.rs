@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::snapshot::{self, SnapshotInfo};
-use holdfast_statemachine::store::StoreError;
+use holdfast_statemachine::store::{StoreError, first_format};
 
 use crate::error::Error;
 use crate::storage::applied::Position;
@@ -124,8 +124,18 @@ impl SnapshotDir {
 
 /// Reads all of a snapshot file, checks it, and returns what it holds. `place` names the file in errors.
 pub(crate) fn verify(path: &Path, place: &str) -> Result<SnapshotMeta, Error> {
-    let info = snapshot::verify(path).map_err(|error| Error::store(place, error))?;
-    meta_of(&info)
+    meta_of(&read_verified(path, place)?)
+}
+
+pub(super) fn read_verified(path: &Path, place: &str) -> Result<SnapshotInfo, Error> {
+    snapshot::verify(path).map_err(|error| {
+        if first_format::is_snapshot(path) {
+            return Error::Store(format!(
+                "{place} has format 0: run `holdfast migrate --data-dir DIR` on its replica's data"
+            ));
+        }
+        Error::store(place, error)
+    })
 }
 
 /// Reads a snapshot again that its receiver refused, and sets the file aside if it is broken.

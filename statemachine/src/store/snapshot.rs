@@ -249,7 +249,7 @@ impl BlockReader {
         let mut reader = BlockReader { file, path: path.to_owned(), hasher: Xxh3::new(), at: 0, end: 0, bytes };
         let magic = reader.take(MAGIC.len())?;
         if magic != MAGIC {
-            return Err(reader.bad("not a snapshot"));
+            return Err(reader.bad("not a snapshot; if it is compressed, decompress it first"));
         }
         Ok(reader)
     }

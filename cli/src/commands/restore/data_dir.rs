@@ -4,6 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::commands::backup_file::PARTIAL;
 use crate::commands::output::remark;
 use crate::failure::Failure;
 
@@ -14,6 +15,26 @@ const STAGING: &str = "staging";
 /// How the names of the directories with previous data begin.
 const REPLACED: &str = "replaced-";
 
+/// The other names in a data directory, without their extensions. `raft/FORMATS.md` describes them.
+const OWN: [&str; 16] = [
+    "identity",
+    "group",
+    "bootstrap-version",
+    "former",
+    "log",
+    "log-used",
+    "ledger",
+    "snapshots",
+    "disk-reserve",
+    "diverged",
+    "removed",
+    "superseded",
+    "restoring",
+    "token-keys",
+    "scratch",
+    "lost+found",
+];
+
 /// A data directory in which no replica runs or starts.
 pub struct DataDir {
     path: PathBuf,
@@ -21,9 +42,9 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Locks a directory, which is created if there is none.
+    /// Locks a directory that is empty or a replica's, so that a mistyped path moves nothing.
     pub fn lock(path: &Path) -> Result<DataDir, Failure> {
-        fs::create_dir_all(path)?;
+        DataDir::require_empty_or_replica(path)?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.join(LOCK))?;
         match lock.try_lock() {
             Ok(()) => Ok(DataDir { path: path.to_owned(), _lock: lock }),
@@ -32,27 +53,26 @@ impl DataDir {
         }
     }
 
-    /// Locks a directory that is empty or a replica's, so that a mistyped path moves nothing.
-    pub fn of_replica(path: &Path) -> Result<DataDir, Failure> {
-        DataDir::require_empty_or_replica(path)?;
-        DataDir::lock(path)
-    }
-
-    /// Refuses a directory that has another program's files.
+    /// Refuses a directory that has another program's files. Beside a replica's identity and lock, any may lie.
     pub fn require_empty_or_replica(path: &Path) -> Result<(), Failure> {
         let refused = |why: &str| Failure::Usage(format!("--data-dir {}: {why}", path.display()));
-        let mut files = path.read_dir().map_err(|error| refused(&error.to_string()))?.flatten();
-        let is_a_replicas = [LOCK, "identity"].iter().any(|name| path.join(name).is_file());
-        if !is_a_replicas && files.any(|file| file.file_name() != "lost+found") {
-            return Err(refused("this is not the data directory of a replica"));
+        let names = list_names(path).map_err(|error| refused(&error.to_string()))?;
+        let marks = [LOCK, "identity"].iter().filter(|name| path.join(name).is_file()).count();
+        let is_foreign = |name: &&String| *name != "lost+found" && (marks == 0 || (marks == 1 && !is_own(name)));
+        match names.iter().find(is_foreign) {
+            Some(name) => Err(refused(&format!("this is not the data directory of a replica: it has {name}"))),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// The directory to restore into. What an interrupted restore has left there is removed.
-    pub fn staging(&self) -> io::Result<PathBuf> {
+    pub fn staging(&self) -> Result<PathBuf, Failure> {
         let staging = self.path.join(STAGING);
         if staging.exists() {
+            if let Some(name) = list_names(&staging)?.iter().find(|name| !is_own(name)) {
+                let path = staging.join(name);
+                return Err(Failure::Usage(format!("{} is not from a restore: move it elsewhere", path.display())));
+            }
             fs::remove_dir_all(&staging)?;
         }
         Ok(staging)
@@ -74,6 +94,18 @@ impl DataDir {
         self.staging()?;
         Ok(())
     }
+}
+
+fn list_names(directory: &Path) -> io::Result<Vec<String>> {
+    directory.read_dir()?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+fn is_own(name: &str) -> bool {
+    let stem = name.split('.').next().unwrap_or_default();
+    // Releases before 0.3.0 began their temporary files with `.tmp`.
+    OWN.contains(&stem)
+        || [LOCK, STAGING].contains(&name)
+        || [REPLACED, PARTIAL, ".tmp"].iter().any(|it| name.starts_with(it))
 }
 
 /// Moves a replica's files durably. Returns whether there were any.

@@ -100,7 +100,7 @@ pub struct RestoreArgs {
     /// The replica's name [default: the first member by name]
     #[arg(long, conflicts_with = "kubernetes", value_parser = member_name)]
     name: Option<String>,
-    /// Allow a non-empty data directory; its contents move to a subdirectory once the restore has succeeded
+    /// Allow a data directory that has a replica's data; its contents move to a subdirectory once the restore has succeeded
     #[arg(long, conflicts_with = "kubernetes")]
     replace: bool,
     #[command(flatten)]
@@ -147,6 +147,7 @@ pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
     match &args.founder.data_dir {
         None => args.target.restore(plan(&args)?).await,
         Some(data_dir) if args.replace => {
+            std::fs::create_dir_all(data_dir)?;
             let data_dir = DataDir::lock(data_dir)?;
             restore_into(&data_dir.staging()?, &args).await?;
             data_dir.commit()
@@ -182,7 +183,7 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
     let RestoreArgs { file, archive, group, partial, name, founder, .. } = args;
     let unpack = |file: &Path| Remains::from_snapshot(file, data_dir, name.clone(), founder.address.clone());
     // A container may have nowhere else to write.
-    let temporary = || std::fs::create_dir_all(data_dir).and_then(|()| tempfile::NamedTempFile::new_in(data_dir));
+    let temporary = || std::fs::create_dir_all(data_dir).and_then(|()| backup_file::create_partial(data_dir));
     let Some(archive) = archive else {
         let file = file.as_deref().expect("it is required without --archive");
         let remains = if let Some(mut stream) = backup_file::stream(file)? {
@@ -218,7 +219,16 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
 
 /// What an archive has of this cluster, or of its only one.
 async fn folder_of(archive: &Location, group: Option<String>) -> Result<Folder, Failure> {
+    if let Location::Directory(path) = archive {
+        path.read_dir().map_err(|error| Failure::Usage(format!("--archive {}: {error}", path.display())))?;
+    }
     let groups = archive.groups().await?;
+    if groups.is_empty() {
+        return Err(Failure::Usage(format!(
+            "--archive {archive}: no Raft cluster has a folder here: name the location that the replicas have in \
+             --archive, which is the parent of those folders"
+        )));
+    }
     let only = groups.first().filter(|_| groups.len() == 1).cloned();
     if let Some(group) = group.or(only).filter(|group| groups.contains(group)) {
         return Ok(Folder::open(archive, &group).await?);
@@ -257,7 +267,12 @@ impl Founder {
     async fn found_group(&self, remains: Remains) -> Result<(), Failure> {
         remarks(describe(&remains.summary()?));
         let Summary { name, cluster, last_log, revision, .. } = remains.found_group(self.raise).await?;
-        remark("WARNING: never start another previous member with its old data: it could allocate duplicate IPs");
+        remark(
+            "WARNING: restore only one replica, and never start another with its old data: both could allocate one IP",
+        );
+        remark(
+            "start the others with empty data directories, and add each with `holdfast member add NAME --address HOST:PORT`",
+        );
         remark("WARNING: if the old cluster still has a quorum, starting this replica stops it: use `member replace`");
         let group = cluster.map(|id| id.to_string()).unwrap_or_default();
         say(format_args!("{name} is the only member of the new cluster {group}: entry {last_log}, revision {revision}"))
