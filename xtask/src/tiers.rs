@@ -33,7 +33,7 @@ pub const APISERVER: Tier = Tier {
     name: "apiserver",
     selection: "--test apiserver",
     prerequisites: &[Faketime],
-    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::OldestHelm, Tool::Etcd, Tool::Promtool],
+    tools: &[Tool::Kubernetes, Tool::Helm4, Tool::OldestHelm, Tool::Etcd, Tool::Promtool, Tool::DebianPlugins],
     build: |_| Ok(()),
 };
 

@@ -1,6 +1,7 @@
 //! `holdfast import`.
 
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use holdfast_bridge::import::{self, Plan, Request};
@@ -8,6 +9,7 @@ use holdfast_bridge::text::to_yaml;
 use holdfast_bridge::translate::annotations::{NAME_ALLOWED, is_object_name};
 use holdfast_server::kubeconfig::Kubeconfig;
 use holdfast_server::wire::words::counted;
+use serde_json::{Map, Value};
 
 use super::names::{Namespaced, address};
 use super::output::{self, Format, say};
@@ -29,9 +31,15 @@ pub struct ImportArgs {
     /// The name of the IPPool; further ones get -2, -3 and so on [default: the network's name]
     #[arg(long, value_name = "NAME", value_parser = pool_name)]
     pool: Option<String>,
+    /// A copy of the file on the Nodes from which whereabouts takes further keys, such as its `configuration_path`
+    #[arg(long, value_name = "FILE", conflicts_with = "range")]
+    flat_file: Option<PathBuf>,
     /// Carry out the plan, unless it has conflicts
     #[arg(long)]
     apply: bool,
+    /// Has no effect: this command always uses the Kubernetes API
+    #[arg(long)]
+    kubernetes: bool,
     #[command(flatten)]
     cluster_of: Kubeconfig,
     /// Output format
@@ -43,6 +51,11 @@ fn pool_name(text: &str) -> Result<String, &'static str> {
     if is_object_name(text) { Ok(text.to_owned()) } else { Err(NAME_ALLOWED) }
 }
 
+fn read_flat_file(path: &Path) -> Result<Map<String, Value>, Failure> {
+    let read = || Ok::<_, std::io::Error>(serde_json::from_slice(&std::fs::read(path)?)?);
+    read().map_err(|error| Failure::Usage(format!("--flat-file {}: {error}", path.display())))
+}
+
 /// Runs the subcommand.
 pub async fn run(args: ImportArgs) -> Result<(), Failure> {
     let request = Request {
@@ -50,9 +63,15 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
         network: args.network.map(|it| (it.namespace.into(), it.name.into())),
         ranges: args.range,
         gateways: args.gateway,
+        flat_file: args.flat_file.as_deref().map(read_flat_file).transpose()?,
     };
     let client = args.cluster_of.client().await?;
     let mut plan = Box::pin(import::plan(&client, &request)).await.map_err(Failure::Refused)?;
+    plan.warnings.iter().for_each(|warning| output::remark(format_args!("warning: {warning}")));
+    if let Some(first) = plan.starting.first() {
+        let pods = counted(plan.starting.len() as u64, "Pod", "Pods");
+        output::remark(format_args!("--apply waits for {pods} without an IP yet, such as {first}"));
+    }
     if args.apply && plan.conflicts.is_empty() {
         plan = Box::pin(import::apply(&client, &request, &plan)).await.map_err(Failure::Refused)?;
     }

@@ -4,7 +4,9 @@
 //! addresses that Pods show in a pool with the import annotation, and their ordinals take them over (R24.6, R24.7).
 
 mod plan;
+mod previous_ipam;
 mod ranges;
+mod section;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -38,8 +40,8 @@ pub async fn plan(client: &Client, request: &Request) -> Result<Plan, String> {
     Plan::of(request, &objects)
 }
 
-/// Creates the pools, waits until they have recorded every holder, and only then lets Pods draw from them. Returns the
-/// plan as it was carried out.
+/// Creates the pools, waits until every Pod shows its IP and they have recorded it, and only then lets Pods draw from
+/// them. Returns the plan as it was carried out.
 pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<Plan, String> {
     for pool in &first.pools {
         let (api, patch) = (Watched::<IpPools>::api(client.clone()), Patch::Apply(pool));
@@ -50,9 +52,10 @@ pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<P
     loop {
         // The previous IPAM goes on allocating until the switch.
         let now = plan(client, request).await?;
-        let obstacle = match now.conflicts.first() {
-            Some(conflict) => Some(conflict.clone()),
-            None => unrecorded(client, &now).await?,
+        let obstacle = match (now.conflicts.first(), now.starting.first()) {
+            (Some(conflict), _) => Some(conflict.clone()),
+            (None, Some(pod)) => Some(format!("{pod} is being set up, and shows no IP yet: wait for it, or delete it")),
+            (None, None) => unrecorded(client, &now).await?,
         };
         let Some(obstacle) = obstacle else {
             for patch in &now.patches {

@@ -3,14 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_cni::VERSIONS;
 use holdfast_statemachine::{Action, Family, Mode, Name, Range, pool_spec};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::ranges::{Subnet, items, subnets};
+use super::previous_ipam::PreviousIpam;
+use super::ranges::Subnet;
 use crate::objects::network::{IPAM_TYPE, Selection, main_plugin};
 use crate::objects::{Kind, Network, Object, Pod};
 use crate::translate::{self, annotations};
+
+const FLAT_FILE_WARNING: &str = "whereabouts also takes keys from /etc/cni/net.d/whereabouts.d/whereabouts.conf on the \
+    Nodes: if that file has exclude, routes, gateway or dns, pass a copy with --flat-file";
 
 /// What is to be imported.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +28,8 @@ pub struct Request {
     pub gateways: Vec<IpAddr>,
     /// The name of the first pool.
     pub pool: Name,
+    /// The content of the file from which whereabouts takes the keys that the network lacks.
+    pub flat_file: Option<Map<String, Value>>,
 }
 
 /// An address that a running Pod keeps.
@@ -54,6 +61,10 @@ pub struct Plan {
     pub holders: Vec<Holder>,
     /// What must be resolved first.
     pub conflicts: Vec<String>,
+    /// The Pods that are being set up, and may be getting an IP that they do not show yet.
+    pub starting: Vec<String>,
+    /// What the plan could not check.
+    pub warnings: Vec<String>,
 }
 
 impl Plan {
@@ -61,28 +72,35 @@ impl Plan {
     pub fn of(request: &Request, objects: &[Object]) -> Result<Plan, String> {
         let networks = objects.iter().filter_map(|it| if let Object::Network(it) = it { Some(&**it) } else { None });
         let named = request.network.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
-        let subnets = if let Some(named) = &named {
+        let mut plan = Plan::default();
+        let previous = if let Some(named) = &named {
             let about = format!("NetworkAttachmentDefinition {named}");
             let network = networks.clone().find(|it| name_of(it) == *named).ok_or(format!("{about} not found"))?;
-            read(network, &request.gateways).map_err(|why| format!("{about}: {why}"))?
+            let ipam = plugin_of(network).unwrap_or_default()["ipam"].take();
+            if ipam["type"] == "whereabouts" && ipam["configuration_path"].is_null() && request.flat_file.is_none() {
+                plan.warnings.push(FLAT_FILE_WARNING.to_owned());
+            }
+            read_ipam(network, &request.gateways, request).map_err(|why| format!("{about}: {why}"))?
         } else {
             let ranges: Vec<Value> = request.ranges.iter().map(|range| json!({"range": range})).collect();
             let plugin = json!({"isGateway": true, "ipam": {"type": "whereabouts", "ipRanges": ranges}});
-            subnets(&plugin, &request.gateways).map_err(|why| format!("--range: {why}"))?
+            let previous = PreviousIpam::read(&plugin, &request.gateways, None);
+            let previous = previous.map_err(|why| format!("--range: {why}"))?;
+            plan.conflicts.extend(previous.conflicts.iter().map(|why| format!("--range: {why}")));
+            previous
         };
-        let pools = named_pools(&request.pool, subnets);
-        let mut plan = Plan::default();
+        let pools = named_pools(&request.pool, previous.subnets.clone());
         plan.add_pools(&pools, objects);
         let mut switched = BTreeSet::new();
         // The named one goes last, so that an import which was interrupted can be repeated.
         let (last, others): (Vec<&Network>, Vec<&Network>) = networks.partition(|it| Some(name_of(it)) == named);
-        for network in others.into_iter().chain(last.iter().copied()) {
-            let own = read(network, &request.gateways).or_else(|_| read(network, &[])).unwrap_or_default();
-            let is_same = own.iter().eq(pools.iter().map(|(_, subnet)| subnet));
-            if is_same && last.iter().any(|named| realm(named) == realm(network)) {
+        for network in others.into_iter().chain(last) {
+            let own = read_ipam(network, &request.gateways, request).or_else(|_| read_ipam(network, &[], request));
+            let own = own.unwrap_or_default();
+            if named.is_some() && (&own.subnets, &own.network_name) == (&previous.subnets, &previous.network_name) {
                 switched.insert(Some(Name::from(name_of(network))));
-                plan.switch(network, &pools);
-            } else if let Some(pool) = overlapping(&pools, own.iter().flat_map(|it| &it.ranges)) {
+                plan.switch_network(network, &own, &pools);
+            } else if let Some(pool) = overlapping(&pools, own.subnets.iter().flat_map(|it| &it.ranges)) {
                 let name = name_of(network);
                 plan.conflicts.push(format!(
                     "NetworkAttachmentDefinition {name} also allocates from the ranges of IPPool {pool}: give both \
@@ -110,7 +128,7 @@ impl Plan {
                 "apiVersion": Kind::IpPool.api_version(),
                 "kind": Kind::IpPool.name(),
                 "metadata": {"name": name, "annotations": {annotations::IMPORT: "true"}},
-                "spec": subnet.spec(),
+                "spec": subnet.pool_spec(),
             });
             let wanted = Object::from_value(Kind::IpPool, &pool).map_err(|problem| problem.to_string());
             let wanted = wanted.and_then(|pool| usable(&pool));
@@ -131,26 +149,21 @@ impl Plan {
         }
     }
 
-    /// Replaces a network's `ipam`, and keeps those of its keys that `holdfast-ipam` has, too.
-    fn switch(&mut self, network: &Network, pools: &[(Name, Subnet)]) {
+    /// Plans to replace a network's `ipam`.
+    fn switch_network(&mut self, network: &Network, previous: &PreviousIpam, pools: &[(Name, Subnet)]) {
         let mut config = network.config().unwrap_or_default();
+        let version = &config["cniVersion"];
+        let version_conflict = VERSIONS.iter().all(|it| version != it).then(|| {
+            let (version, supported) = (version.as_str().unwrap_or_default(), VERSIONS.join(", "));
+            format!(
+                "cniVersion is {version:?}, but holdfast-ipam supports {supported}: set it to 0.3.1, and then replace \
+                 the network's Pods, so that they show their IPs"
+            )
+        });
+        let conflicts = version_conflict.iter().chain(&previous.conflicts);
+        self.conflicts.extend(conflicts.map(|why| format!("NetworkAttachmentDefinition {}: {why}", name_of(network))));
         let Some(plugin) = main_plugin(&mut config) else { return };
-        let before = plugin["ipam"].take();
-        plugin["ipam"] = json!({"type": IPAM_TYPE, "pools": pools.iter().map(|(name, _)| name).collect::<Vec<_>>()});
-        for key in ["routes", "dns", "resolvConf"].into_iter().filter(|key| !before[*key].is_null()) {
-            plugin["ipam"][key] = before[key].clone();
-        }
-        for route in items(&before["routes"]).iter().filter(|route| route["gw"].is_null()) {
-            let family =
-                if route["dst"].as_str().is_some_and(|dst| dst.contains(':')) { Family::V6 } else { Family::V4 };
-            if pools.iter().any(|(_, subnet)| subnet.family() == family && subnet.gateway.is_none()) {
-                let name = name_of(network);
-                self.conflicts.push(format!(
-                    "the route {route} of NetworkAttachmentDefinition {name} would use the pool's gateway, and ipam \
-                     names none: pass --gateway"
-                ));
-            }
-        }
+        plugin["ipam"] = previous.build_section(&pools.iter().map(|(name, _)| name).collect::<Vec<_>>());
         let metadata = &network.metadata;
         self.patches.push(json!({
             "apiVersion": Kind::Network.api_version(),
@@ -172,19 +185,31 @@ impl Plan {
                 continue;
             }
             let (about, shown) = (object.reference().to_string(), pod.shown_addresses());
-            for network in
-                joined(pod).filter(|it| switched.contains(it) && pod.status.phase.as_deref() == Some("Running"))
-            {
-                if shown.iter().all(|it| it.network != network) {
-                    let network = network.unwrap_or_default();
-                    self.conflicts.push(format!("{about} runs, but shows no IP on network {network}: delete it"));
+            let selections = list_selections(pod);
+            let joined = selections.iter().map(|it| Some(it.network_id())).chain([None]);
+            for network in joined.filter(|it| switched.contains(it) && !pod.spec.host_network) {
+                let is_default = network.is_none()
+                    || selections.iter().any(|it| it.replaces_default && network == Some(it.network_id()));
+                if shown.iter().any(|it| it.network == network || (is_default && it.network.is_none())) {
+                    continue;
+                }
+                match (network, pod.status.phase.as_deref()) {
+                    (Some(network), Some("Running")) => self.conflicts.push(format!(
+                        "{about} runs, but shows no IP on network {network}: delete it, once nothing else conflicts"
+                    )),
+                    _ if pod.spec.node_name.is_some() => self.starting.push(about.clone()),
+                    _ => {}
                 }
             }
             for shown in shown {
                 let address = shown.address;
-                let pool = pools.iter().find(|(_, subnet)| subnet.gives(address)).map(|(name, _)| name);
+                let pool = pools.iter().find(|(_, subnet)| subnet.allocates(address)).map(|(name, _)| name);
                 let has_family = pools.iter().any(|(_, subnet)| subnet.family() == Family::of(address));
-                match (pool, switched.contains(&shown.network)) {
+                let network = shown.network.or_else(|| {
+                    let named = selections.iter().find(|it| it.replaces_default).map(Selection::network_id);
+                    named.filter(|_| !switched.contains(&None))
+                });
+                match (pool, switched.contains(&network)) {
                     (None, true) if has_family => self.conflicts.push(format!(
                         "{about} has {address}, which is outside the ranges, excluded, or the gateway: widen the \
                          range, or delete the Pod"
@@ -197,20 +222,23 @@ impl Plan {
                         if let Some(other) = users.insert(address, about.clone()) {
                             self.conflicts.push(format!("{other} and {about} both have {address}: delete one of them"));
                         }
-                        let owner = pod.metadata.controller().filter(|owner| owner.kind == Kind::StatefulSet.name());
+                        let is_fixed = |it: &Selection| it.names_addresses() && network == Some(it.network_id());
+                        let ordinal =
+                            translate::find_ordinal(&pod.metadata).filter(|_| !selections.iter().any(is_fixed));
                         self.holders.push(Holder {
                             address,
                             pool: pool.clone(),
                             namespace: pod.metadata.namespace(),
                             pod: pod.metadata.name.clone(),
                             interface: shown.interface,
-                            stateful_set: owner.map(|owner| owner.name.clone()),
+                            stateful_set: ordinal.map(|(set, _)| set),
                         });
                     }
                 }
             }
         }
         self.holders.sort();
+        self.starting.dedup();
     }
 
     /// The default network has no object that could name its pools, so each Namespace with a holder names them.
@@ -243,30 +271,22 @@ fn plugin_of(network: &Network) -> Result<Value, String> {
     main_plugin(&mut config).map(Value::take).ok_or_else(|| "spec.config has no ipam".to_owned())
 }
 
-fn read(network: &Network, gateways: &[IpAddr]) -> Result<Vec<Subnet>, String> {
+fn read_ipam(network: &Network, gateways: &[IpAddr], request: &Request) -> Result<PreviousIpam, String> {
     let plugin = plugin_of(network)?;
     if plugin["ipam"]["type"] == IPAM_TYPE {
         return Err(format!("it already uses {IPAM_TYPE}, so there is nothing to import"));
     }
-    subnets(&plugin, gateways)
-}
-
-/// Whereabouts allocates the same range independently under each `network_name`.
-fn realm(network: &Network) -> Value {
-    plugin_of(network).unwrap_or_default()["ipam"]["network_name"].clone()
+    PreviousIpam::read(&plugin, gateways, request.flat_file.as_ref()).map_err(|error| error.to_string())
 }
 
 /// Whether an earlier attempt has switched this network to the pools.
 fn names_only(network: &Network, pools: &[(Name, Subnet)]) -> bool {
-    let plugin = plugin_of(network).unwrap_or_default();
-    items(&plugin["ipam"]["pools"]).iter().map(Value::as_str).eq(pools.iter().map(|(name, _)| Some(&**name)))
+    plugin_of(network).unwrap_or_default()["ipam"]["pools"] == pools.iter().map(|(name, _)| &**name).collect::<Value>()
 }
 
 /// The Multus networks that a Pod asks for.
-fn joined(pod: &Pod) -> impl Iterator<Item = Option<Name>> {
-    let all =
-        Selection::all(&pod.metadata.annotations, &pod.metadata.namespace()).ok().filter(|_| !pod.spec.host_network);
-    all.into_iter().flatten().map(|it| Some(format!("{}/{}", it.namespace, it.name).into()))
+fn list_selections(pod: &Pod) -> Vec<Selection> {
+    Selection::all(&pod.metadata.annotations, &pod.metadata.namespace()).unwrap_or_default()
 }
 
 fn named_pools(first: &Name, subnets: Vec<Subnet>) -> Vec<(Name, Subnet)> {
@@ -283,6 +303,9 @@ fn overlapping<'a, 'b>(pools: &'a [(Name, Subnet)], ranges: impl IntoIterator<It
 
 /// The addresses that a pool gives.
 fn usable(pool: &Object) -> Result<Vec<Range>, String> {
+    if let Some(problem) = translate::check_range_count(pool) {
+        return Err(problem.message());
+    }
     let translated = translate::translate(pool, None).map_err(|problems| problems[0].message())?;
     let Some(Action::PutPool(put)) = translated.action else { return Ok(Vec::new()) };
     pool_spec::usable_in(Mode::Standalone, &put).map_err(|rejection| rejection.to_string())

@@ -6,7 +6,11 @@ use holdfast_statemachine::{Family, Range, address};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-/// The addresses that the previous IPAM gives in one subnet.
+use super::section::{InvalidField, Section, strip_leading_zeros};
+
+const RANGE_ALLOWED: &str = "a CIDR or FIRST-LAST/LENGTH that has at least one host address";
+
+/// The addresses that the previous IPAM allocates in one subnet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subnet {
     pub network: IpNet,
@@ -20,128 +24,88 @@ impl Subnet {
         Family::of(self.network.addr())
     }
 
-    pub fn gives(&self, address: IpAddr) -> bool {
+    pub fn allocates(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(address)) && self.gateway != Some(address)
     }
 
-    /// An IPPool needs a gateway, and never allocates it. The network's own address costs no Pod its address.
-    pub fn spec(&self) -> Value {
+    /// An IPPool needs a gateway. The subnet's own address stands for none.
+    pub fn pool_gateway(&self) -> IpAddr {
+        self.gateway.unwrap_or(self.network.network())
+    }
+
+    pub fn pool_spec(&self) -> Value {
         let ranges = self.ranges.iter().map(|it| json!({"start": it.first(), "end": it.last()}));
-        let gateway = self.gateway.unwrap_or(self.network.network());
-        let subnet = json!({"gateway": gateway, "prefixLength": self.network.prefix_len()});
+        let subnet = json!({"gateway": self.pool_gateway(), "prefixLength": self.network.prefix_len()});
         json!({"ipRanges": ranges.collect::<Vec<_>>(), "subnetInfo": subnet})
     }
 }
 
-/// The subnets of a CNI plugin's `ipam`, in order. `gateways` are for those that name none.
-pub fn subnets(plugin: &Value, gateways: &[IpAddr]) -> Result<Vec<Subnet>, String> {
-    let ipam = &plugin["ipam"];
-    // A Pod gets one address of each set.
-    let (sets, has_gateway) = match ipam["type"].as_str() {
-        Some("whereabouts") => {
-            // These plugins then take the subnet's first address for the gateway.
-            let routes = plugin["type"] == "ptp" || plugin["isGateway"] == true || plugin["isDefaultGateway"] == true;
-            (whereabouts(ipam)?, routes)
-        }
-        Some("host-local") => (host_local(ipam)?, true),
-        _ => return Err(not_allowed("type", &ipam["type"], "whereabouts or host-local")),
-    };
-    if sets.is_empty() {
-        return Err("ipam names no range; ranges in a file on the Nodes cannot be read".to_owned());
-    }
-    for family in Family::ALL {
-        if sets.iter().filter(|set| set.iter().any(|it| it.family() == family)).count() > 1 {
-            return Err("ipam gives an interface several IPs of one family, and holdfast-ipam gives one".to_owned());
-        }
-    }
-    let mut subnets = sets.concat();
-    for subnet in &mut subnets {
-        let given = gateways.iter().copied().find(|gateway| subnet.network.contains(gateway));
-        let first = address::offset(subnet.network.network(), 1).filter(|_| has_gateway);
-        subnet.gateway = subnet.gateway.or(given).or(first);
-    }
-    match gateways.iter().find(|gateway| subnets.iter().all(|it| it.gateway != Some(**gateway))) {
-        Some(unused) => Err(format!("--gateway {unused} is outside all subnets, or its subnet already has a gateway")),
-        None => Ok(subnets),
-    }
-}
-
-/// Checks a range as whereabouts writes it.
+/// Checks a range as whereabouts writes it. Unlike whereabouts, this refuses a `LAST` below `FIRST`.
 pub fn checked_range(text: &str) -> Result<String, &'static str> {
+    let is_valid = |(network, first): (IpNet, Option<IpAddr>)| {
+        list_whereabouts_hosts(network).is_some() && first.is_none_or(|first| first <= network.addr())
+    };
     let allowed = "use a CIDR or FIRST-LAST/LENGTH that has at least one host address";
-    whereabouts(&json!({"range": text})).map(|_| text.to_owned()).map_err(|_| allowed)
+    parse_range(text).is_some_and(is_valid).then(|| text.to_owned()).ok_or(allowed)
 }
 
-fn whereabouts(ipam: &Value) -> Result<Vec<Vec<Subnet>>, String> {
-    if !items(&ipam["addresses"]).is_empty() {
-        return Err(not_allowed("addresses", &ipam["addresses"], "holdfast-ipam adds no static addresses"));
-    }
-    let gateway = optional(ipam, "gateway")?;
-    let mut sets = Vec::new();
-    for one in std::iter::once(ipam).filter(|it| !it["range"].is_null()).chain(items(&ipam["ipRanges"])) {
-        let bad = || not_allowed("range", &one["range"], "a CIDR, or FIRST-LAST/LENGTH");
-        let text = one["range"].as_str().ok_or_else(bad)?;
-        let (first, cidr) = text.split_once('-').map_or((None, text), |(first, rest)| (Some(first), rest));
-        let network: IpNet = cidr.trim().parse().map_err(|_| bad())?;
-        let (start, end) = match first {
-            Some(first) => (Some(address::parse(first.trim()).map_err(|_| bad())?), Some(network.addr())),
-            None => (optional(one, "range_start")?, optional(one, "range_end")?),
-        };
-        let excluded: Vec<Range> = items(&one["exclude"]).iter().map(excluded).collect::<Result<_, _>>()?;
-        let ranges = between(network, start, end)?.without_all(&excluded);
-        let gateway = gateway.filter(|gateway| Family::of(*gateway) == Family::of(network.addr()));
-        sets.push(vec![Subnet { network: network.trunc(), ranges, gateway }]);
-    }
-    Ok(sets)
-}
-
-fn host_local(ipam: &Value) -> Result<Vec<Vec<Subnet>>, String> {
-    let subnet = |one: &Value| -> Result<Subnet, String> {
-        let network = one["subnet"].as_str().and_then(|text| text.parse::<IpNet>().ok());
-        let network = network.ok_or_else(|| not_allowed("subnet", &one["subnet"], "a CIDR"))?;
-        let range = between(network, optional(one, "rangeStart")?, optional(one, "rangeEnd")?)?;
-        Ok(Subnet { network: network.trunc(), ranges: vec![range], gateway: optional(one, "gateway")? })
+/// Takes `range` and the keys that go with it. Without a `range`, whereabouts ignores those, so they stay unread.
+pub fn take_whereabouts_range(section: &mut Section) -> Result<Option<Subnet>, InvalidField> {
+    let parse = |text: &str| parse_range(text).and_then(|it| Some((it, list_whereabouts_hosts(it.0)?)));
+    let Some(((network, first), hosts)) = section.take_parsed("range", RANGE_ALLOWED, parse)? else { return Ok(None) };
+    let (start, end) = match first {
+        Some(first) => (Some(first), Some(network.addr())),
+        None => (section.take_address("range_start")?, section.take_address("range_end")?),
     };
-    let own = Some(std::slice::from_ref(ipam)).filter(|_| !ipam["subnet"].is_null());
-    own.into_iter()
-        .chain(items(&ipam["ranges"]).iter().map(items))
-        .map(|set| set.iter().map(subnet).collect())
-        .collect()
+    // whereabouts ignores a bound that is outside the hosts.
+    let range = start.filter(|it| hosts.contains(*it)).and_then(|it| Range::new(it, hosts.last())).unwrap_or(hosts);
+    let range = end.filter(|it| range.contains(*it)).and_then(|it| Range::new(range.first(), it)).unwrap_or(range);
+    let parse = |item: Value| item.as_str().and_then(parse_exclusion).ok_or_else(|| ("CIDRs or addresses", item));
+    let excluded: Result<Vec<Range>, _> = section.take_list("exclude")?.into_iter().map(parse).collect();
+    let excluded = excluded.map_err(|(allowed, item)| section.reject("exclude", item, allowed))?;
+    Ok(Some(Subnet { network: network.trunc(), ranges: range.without_all(&excluded), gateway: None }))
 }
 
-/// The hosts of a network from `start` to `end`.
-fn between(network: IpNet, start: Option<IpAddr>, end: Option<IpAddr>) -> Result<Range, String> {
-    let first = address::offset(network.network(), 1);
+/// Takes `subnet` and the keys that go with it. Without a `subnet`, host-local ignores those, so they stay unread.
+pub fn take_host_local_range(section: &mut Section) -> Result<Option<Subnet>, InvalidField> {
+    let parse = |text: &str| text.parse().ok().filter(|it: &IpNet| *it == it.trunc()).and_then(with_hosts);
+    let allowed = "a CIDR without host bits that has at least one host address";
+    let Some((network, hosts)) = section.take_parsed("subnet", allowed, parse)? else { return Ok(None) };
+    let mut take_bound = |key, default| {
+        let parse = |text: &str| address::parse(text).ok().filter(|it| network.contains(it));
+        Ok(section.take_parsed(key, "an address of the subnet", parse)?.unwrap_or(default))
+    };
+    let (start, end) = (take_bound("rangeStart", hosts.first())?, take_bound("rangeEnd", hosts.last())?);
+    let range = Range::new(start, end).and_then(|it| it.intersection(hosts));
+    let range = range.ok_or_else(|| section.reject("rangeEnd", json!(end), "a host address from rangeStart on"))?;
+    Ok(Some(Subnet { network, ranges: vec![range], gateway: section.take_address("gateway")? }))
+}
+
+/// The network of a CIDR or of `FIRST-LAST/LENGTH`, and `FIRST`.
+fn parse_range(text: &str) -> Option<(IpNet, Option<IpAddr>)> {
+    let (first, cidr) = text.split_once('-').map_or((None, text), |(first, rest)| (Some(first), rest));
+    let network: IpNet = strip_leading_zeros(cidr.trim()).parse().ok()?;
+    let Some(first) = first else { return Some((network, None)) };
+    let first = address::parse(&strip_leading_zeros(first.trim())).ok()?;
+    network.contains(&first).then_some((network, Some(first)))
+}
+
+/// host-local allocates all but a subnet's first address, and its last one in IPv4.
+fn with_hosts(network: IpNet) -> Option<(IpNet, Range)> {
+    let hosts = list_whereabouts_hosts(network)?;
+    Some((network, if network.addr().is_ipv4() { hosts } else { Range::new(hosts.first(), network.broadcast())? }))
+}
+
+/// whereabouts leaves out the last address in both families.
+fn list_whereabouts_hosts(network: IpNet) -> Option<Range> {
     let last = match network.broadcast() {
-        IpAddr::V4(broadcast) => IpAddr::V4(broadcast.to_bits().saturating_sub(1).into()),
-        last @ IpAddr::V6(_) => last,
+        IpAddr::V4(last) => IpAddr::V4(last.to_bits().checked_sub(1)?.into()),
+        IpAddr::V6(last) => IpAddr::V6(last.to_bits().checked_sub(1)?.into()),
     };
-    let hosts = first.and_then(|first| Range::new(first, last));
-    let asked = hosts.and_then(|hosts| Range::new(start.unwrap_or(hosts.first()), end.unwrap_or(hosts.last())));
-    let range = hosts.zip(asked).and_then(|(hosts, asked)| hosts.intersection(asked));
-    range.ok_or_else(|| format!("the range in {} has no addresses: check its start and end", network.trunc()))
+    Range::new(address::offset(network.network(), 1)?, last)
 }
 
-fn excluded(item: &Value) -> Result<Range, String> {
-    let text = item.as_str().unwrap_or_default();
-    let network = text.parse::<IpNet>().ok().or_else(|| address::parse(text).ok().map(IpNet::from));
-    let range = network.and_then(|network| Range::new(network.network(), network.broadcast()));
-    range.ok_or_else(|| not_allowed("exclude", item, "CIDRs or addresses"))
-}
-
-fn optional(within: &Value, key: &str) -> Result<Option<IpAddr>, String> {
-    let value = &within[key];
-    if value.is_null() || value == "" {
-        return Ok(None);
-    }
-    let address = value.as_str().and_then(|text| address::parse(text).ok());
-    address.map(Some).ok_or_else(|| not_allowed(key, value, "an IP address"))
-}
-
-pub fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn not_allowed(key: &str, value: &Value, allowed: &str) -> String {
-    format!("ipam.{key}: {value} is not allowed: {allowed}")
+fn parse_exclusion(text: &str) -> Option<Range> {
+    let network = text.parse::<IpNet>().ok().or_else(|| address::parse(text).ok().map(IpNet::from))?;
+    Range::new(network.network(), network.broadcast())
 }

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use crate::attachment::AttachmentId;
 use crate::error::{Code, Error};
 
-/// The versions of the specification. They sort as texts.
-const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+/// The supported versions of the specification. They sort as texts.
+pub const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 const NEWEST: &str = VERSIONS[VERSIONS.len() - 1];
 /// The longest configuration, in bytes. That of a GC lists all attachments of the Node.
 const INPUT_MAX: u64 = 4 << 20;

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::attachment::Address;
 use crate::error::{Code, Error};
 
 /// A network's IPAM configuration.
@@ -96,4 +97,24 @@ impl Ipam {
         }
         Ok(ipam)
     }
+
+    /// The gateway to return to this main plugin. A pool without a gateway names its subnet's own address instead.
+    ///
+    /// That address can be a real one: on a point-to-point link, on a Node that routes its Pods, and in IPv6 as the
+    /// anycast address of the routers, which a default route gives away.
+    pub fn select_gateway(&self, plugin: &Value, &Address { address, gateway }: &Address) -> Option<IpAddr> {
+        let is_anycast_route = |it: &Route| it.gw.is_none() && it.dst.prefix_len() == 0 && it.dst.addr().is_ipv6();
+        let is_real = gateway != address.network()
+            || address.prefix_len() + 1 >= address.max_prefix_len()
+            || needs_gateway(plugin)
+            || (gateway.is_ipv6() && self.routes.iter().any(is_anycast_route));
+        is_real.then_some(gateway)
+    }
+}
+
+/// Whether a main plugin makes the Node the Pods' gateway.
+pub fn needs_gateway(plugin: &Value) -> bool {
+    let is_flag = |key: &str| ["isGateway", "isDefaultGateway"].iter().any(|it| it.eq_ignore_ascii_case(key));
+    let mut fields = plugin.as_object().into_iter().flatten();
+    plugin["type"] == "ptp" || fields.any(|(key, value)| is_flag(key) && value == true)
 }

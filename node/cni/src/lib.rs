@@ -19,8 +19,8 @@ mod ipam;
 mod netns;
 
 pub use attachment::{Add, Address, AttachmentId, Conflict, MESSAGE_MAX, Pod, Record};
-pub use call::{Call, Command, run, variable};
+pub use call::{Call, Command, VERSIONS, run, variable};
 pub use directory::Directory;
 pub use error::{Code, Error};
-pub use ipam::{Dns, Ipam, Route};
+pub use ipam::{Dns, Ipam, Route, needs_gateway};
 pub use netns::has_namespace;

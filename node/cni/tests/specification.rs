@@ -205,3 +205,19 @@ fn gc_never_ends_an_attachment_whose_namespace_may_exist() {
         assert_eq!(node.ended(), ["gone:eth0"]);
     }
 }
+
+#[test]
+fn the_subnets_own_address_is_a_gateway_only_where_it_can_be_one() {
+    let routes = json!({"routes": [{"dst": "10.41.0.0/24"}]});
+    for (plugin, address, has_gateway) in
+        [("macvlan", "10.0.0.7/24", false), ("macvlan", "10.0.0.1/31", true), ("ptp", "10.0.0.7/24", true)]
+    {
+        let answer = json!({"Ok": [{"address": address, "gateway": "10.0.0.0"}]});
+        let (_, result) = Node::new().add(json!({"type": plugin, "ipam": routes}), POD, answer);
+        assert_eq!(
+            (result["ips"][0]["gateway"].is_string(), &result["routes"]),
+            (has_gateway, &routes["routes"]),
+            "{result}"
+        );
+    }
+}

@@ -13,19 +13,22 @@ use serde_json::{Value, json};
 const PATIENCE: Duration = Duration::from_secs(200);
 
 /// The specification's result.
-pub fn add(call: &Call, ipam: Ipam, directory: &Directory) -> Result<Value, Error> {
-    let Ipam { pools, mut routes, mut dns, resolv_conf } = ipam;
-    if let Some(file) = resolv_conf {
+pub fn add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<Value, Error> {
+    if let Some(file) = &ipam.resolv_conf {
         let unread = |error| Code::Io.because(format!("ipam.resolvConf: {}: {error}", file.display()));
-        dns.add(&std::fs::read_to_string(&file).map_err(unread)?);
+        ipam.dns.add(&std::fs::read_to_string(file).map_err(unread)?);
     }
-    let addresses = ask(directory, &request(call, pools)?).map_err(|error| {
+    let addresses = ask(directory, &request(call, ipam.pools.clone())?).map_err(|error| {
         let (socket, todo) = (directory.socket(), "check that the holdfast-agent Pod is running on this Node");
         Code::TryAgainLater.because(format!("cannot reach the Holdfast agent at {}: {error}; {todo}", socket.display()))
     })??;
     // Pods of one network can have different families, and a main plugin fails at a route without a next hop.
-    routes.retain(|route| addresses.iter().any(|it| it.gateway.is_ipv4() == route.dst.addr().is_ipv4()));
-    Ok(json!({"ips": addresses, "routes": routes, "dns": dns}))
+    ipam.routes.retain(|route| addresses.iter().any(|it| it.gateway.is_ipv4() == route.dst.addr().is_ipv4()));
+    let to_item = |it: &Address| match ipam.select_gateway(&call.config, it) {
+        Some(gateway) => json!({"address": it.address, "gateway": gateway}),
+        None => json!({"address": it.address}),
+    };
+    Ok(json!({"ips": addresses.iter().map(to_item).collect::<Value>(), "routes": ipam.routes, "dns": ipam.dns}))
 }
 
 fn request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
