@@ -124,3 +124,26 @@ fn an_export_can_be_applied_again() {
     let read: serde_json::Value = serde_saphyr::from_str(&yaml).expect("is YAML");
     assert_eq!(read["items"].as_array().map(Vec::len), Some(names.len()));
 }
+
+#[test]
+fn what_is_probably_a_slip_gets_a_warning() {
+    let dev = Dev::start(&examples());
+    let annotated =
+        |text: &str, annotations: &str| text.replace("}\nspec", &format!(", annotations: {{{annotations}}}}}\nspec"));
+    let with_egress = |annotations| format!("{POOL}{}", annotated(&egress("e"), annotations));
+    let ip_pool = POOL
+        .replace("ExternalIPPool", "IPPool")
+        .replace("nodeSelector: {}", "subnetInfo: {gateway: 198.18.0.1, prefixLength: 24}");
+    for (text, warning) in [
+        (annotated(POOL, "holdfast.dev/exclude: 198.18.0.3/29"), "has host bits set"),
+        (annotated(&ip_pool, "holdfast.dev/import: 'true'"), "no effect in a file"),
+        (with_egress("holdfast.dev/destinations: '2001:db8::/32'"), "no IP of that family"),
+        (
+            with_egress("holdfast.dev/destinations: 192.0.2.0/25, holdfast.dev/excluded-destinations: 192.0.2.128/25"),
+            "is outside",
+        ),
+    ] {
+        let ran = apply(&dev, &text, &["--dry-run"]).expect(0);
+        assert!(ran.err.contains(warning), "{ran:#?}");
+    }
+}

@@ -65,9 +65,44 @@ fn each_network_gets_a_block() {
     }
     let fixed = json!({NETWORKS: "a,infra/b,a@again", "ipam.antrea.io/pod-ips": "10.0.2.30,10.0.2.31"});
     assert_eq!(applied(&dev, &fixed).1, [both[0], "s@a@again 10.0.1.12-13", "s@infra:b 10.0.2.30-31"]);
+    applied(&dev, &json!({}));
     for (networks, why) in [("bare", "names a pool"), ("gone", "default/gone was not found"), ("[a", "a JSON list")] {
         let (ran, blocks) = applied(&dev, &json!({NETWORKS: networks}));
         assert!(ran.err.contains(why) && blocks.is_empty(), "{ran:#?}");
+    }
+}
+
+#[test]
+fn an_interface_keeps_its_block_and_the_default_network_gets_one() {
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let dev = Dev::start(empty.path());
+    let blocks = applied(&dev, &json!({NETWORKS: "a@left,a@right"})).1;
+    assert_eq!(blocks, ["s@a 10.0.1.10-11", "s@a@right 10.0.1.12-13"]);
+    assert_eq!(applied(&dev, &json!({NETWORKS: "a@right,a@left"})).1, blocks);
+    assert_eq!(applied(&dev, &json!({"v1.multus-cni.io/default-network": "infra/b"})).1, ["s@infra:b 10.0.2.10-11"]);
+}
+
+#[test]
+fn a_mistake_in_a_network_prunes_no_block() {
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let dev = Dev::start(empty.path());
+    let (annotations, files) = (json!({NETWORKS: "a"}), cluster(&json!({NETWORKS: "a"})));
+    let file = files.path().read_dir().expect("reads").flatten().next().expect("a file").path();
+    let (text, _) = (std::fs::read_to_string(file).expect("reads"), applied(&dev, &annotations));
+    for (right, wrong) in [
+        ("NetworkAttachmentDefinition", "NetworkAttachmentDefinitoin"),
+        ("k8s.cni.cncf.io/v1", "k8s.cni.cncf.io/v2"),
+        ("k8s.cni.cncf.io/v1", "k8s.cni.cncf.oi/v1"),
+        (r#"\"tuning\""#, r#"\"tuning\","#),
+        ("holdfast-ipam", "holdfast-ipma"),
+        (r#"\"pools\""#, r#"\"pool\""#),
+        (r#"\"ipam\""#, r#"\"ipma\""#),
+        (r#"networks":"a""#, r#"networks":"aa""#),
+    ] {
+        assert!(text.contains(right), "{right}");
+        let ran = run(dev.client(&["apply", "--prune", "-f"]).arg(manifests(&text.replace(right, wrong)).path()));
+        let kept = dev.holdfast(&["reservation", "list"]).expect(0).out;
+        assert!(kept.contains("10.0.1.10-11") && !ran.err.is_empty(), "{wrong}: {ran:#?}");
     }
 }
 
@@ -149,10 +184,49 @@ fn an_import_reads_every_form_of_a_range() {
     for (ipam, why) in [
         (json!({"type": "dhcp"}), "whereabouts or host-local"),
         (json!({"type": "whereabouts", "range": "10.0.0.0"}), "ipam.range"),
-        (json!({"type": "whereabouts", "ipRanges": [{"range": "10.0.0.0/24"}, {"range": "10.0.1.0/24"}]}), "several"),
     ] {
         assert!(plan(&ipam, &[]).expect_err(why).contains(why));
     }
+}
+
+#[test]
+fn what_a_new_pod_would_get_differently_is_a_conflict() {
+    for (key, value, why) in [
+        ("ipRanges", json!([{"range": "10.0.1.0/24"}]), "several IPs of one family"),
+        ("configuration_path", json!("/etc/flat.conf"), "--flat-file"),
+        ("exclued", json!(["10.0.0.1/32"]), "ipam.exclued is unknown"),
+        ("routes", json!([{"dst": "10.9.0.0/16", "via": "10.0.0.1"}]), "ipam.routes[0].via is unknown"),
+        ("addresses", json!([{"address": "10.9.0.1/24"}]), "static addresses"),
+        ("gateway", json!("10.0.9.1"), "outside the Pods' subnet 10.0.0.0/24"),
+    ] {
+        let conflicts =
+            plan(&json!({"type": "whereabouts", "range": "10.0.0.0/24", key: value}), &[]).expect(why).conflicts;
+        assert!(matches!(&conflicts[..], [one] if one.contains(why)), "{conflicts:?}");
+    }
+    let mut old = network("default", "n", &json!({"type": "host-local", "subnet": "10.0.0.0/24"}));
+    old["spec"]["config"] = old["spec"]["config"].as_str().expect("text").replace("1.0.0", "0.2.0").into();
+    let request = Request { network: Some(("default".into(), "n".into())), pool: "n".into(), ..Request::default() };
+    assert!(plan_of(&request, &[old]).expect("a plan").conflicts[0].contains("set it to 0.3.1"));
+}
+
+#[test]
+fn an_import_merges_the_flat_file_and_waits_for_pods_that_start() {
+    let flat_file = json!({"exclude": ["10.0.0.1/32"], "routes": [{"dst": "10.41.0.0/24"}], "log_level": "debug"});
+    let network_name = Some(("default".into(), "n".into()));
+    let request = Request {
+        network: network_name,
+        pool: "n".into(),
+        flat_file: flat_file.as_object().cloned(),
+        ..Request::default()
+    };
+    let ipam = json!({"type": "whereabouts", "range": "10.0.0.0/29", "configuration_path": "/etc/flat.conf"});
+    let starting = json!({"kind": "Pod", "metadata": {"name": "slow", "annotations": {NETWORKS: "n"}}, "spec": {"nodeName": "n1"}});
+    let mut foreign = pod("redis-0", "default/n", "10.0.0.2");
+    foreign["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps.kruise.io/v1beta1", "kind": "StatefulSet", "name": "redis", "uid": "u", "controller": true}]);
+    let plan = plan_of(&request, &[network("default", "n", &ipam), starting, foreign]).expect("a plan");
+    assert_eq!((pools(&plan), &*plan.conflicts), (vec!["10.0.0.2-10.0.0.6 via 10.0.0.0".to_owned()], &[][..]));
+    assert!(plan.patches[0]["spec"]["config"].as_str().is_some_and(|it| it.contains(r#"[{"dst":"10.41.0.0/24"}]"#)));
+    assert_eq!((&*plan.starting, &plan.holders[0].stateful_set), (&["Pod default/slow".to_owned()][..], &None));
 }
 
 #[test]

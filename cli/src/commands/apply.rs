@@ -127,11 +127,8 @@ async fn prune(
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: ApplyArgs, dry_run: bool) -> Result<(), Failure> {
     let source = Source::Manifests(args.set.into());
-    let input = Input::read(&args.paths, &source, args.lenient)?;
-    let plan = &input.plan;
-    if plan.declared.is_empty() && plan.commands.is_empty() {
-        return Err(Failure::Refused("the files contain no object of a supported kind".to_owned()));
-    }
+    let mut input = Input::read(&args.paths, &source, args.lenient)?;
+    input.require_declarations()?;
     let client = arguments.client().await?;
     input.check_settings(&client).await?;
     let mut target = Target::new(client, dry_run).await?;
@@ -142,6 +139,8 @@ pub async fn run(arguments: &ClientArguments, args: ApplyArgs, dry_run: bool) ->
              use kubectl apply instead"
         ));
     }
+    input.adapt_to_ledger(&source, before.gone(&source, &Plan::default()).into_iter().map(|(id, _)| id).collect())?;
+    let plan = &input.plan;
     let actions: Vec<Action> = plan.commands.iter().map(|command| command.action.clone()).collect();
     let mut results = target.declare(&source, &actions).await?;
     if args.prune {

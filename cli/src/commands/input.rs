@@ -1,16 +1,16 @@
 //! Loads the manifests of `apply` and `dev`, and checks them in advance against the gRPC, Raft and ledger limits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use holdfast_api::{Client, v1};
 use holdfast_bridge::manifests::{self, Strictness};
-use holdfast_bridge::objects::ObjectRef;
+use holdfast_bridge::objects::{Object, ObjectRef};
 use holdfast_bridge::translate::{self, Plan};
 use holdfast_bridge::{FieldProblem, Place, Problem};
 use holdfast_raft::Limits;
 use holdfast_server::wire::{Invalid, Wire, answer};
-use holdfast_statemachine::command::{PutSettings, RaiseRules};
+use holdfast_statemachine::command::{ObjectId, PutSettings, RaiseRules};
 use holdfast_statemachine::{Action, Command, Entry, Ledger, Rejection, Source, rules};
 
 use super::output;
@@ -26,6 +26,7 @@ const REPLICAS_MAX: u32 = 100_000;
 pub struct Input {
     /// What they ask for.
     pub plan: Plan,
+    objects: Vec<Object>,
     /// Where each object was read.
     places: BTreeMap<ObjectRef, Place>,
 }
@@ -36,13 +37,43 @@ impl Input {
         let strictness = if lenient { Strictness::Lenient } else { Strictness::Strict };
         let manifests = manifests::read(paths, &mut std::io::stdin().lock(), strictness).map_err(Failure::Manifests)?;
         let places = manifests.objects.iter().map(|it| (it.object.reference(), it.place.clone())).collect();
-        let mut input = Input { plan: Plan::default(), places };
-        input.plan = translate::plan(manifests.objects(), source, None).map_err(|problems| input.failure(problems))?;
+        let objects = manifests.objects.into_iter().map(|it| it.object).collect();
+        let mut input = Input { plan: Plan::default(), objects, places };
+        input.plan = translate::plan(&input.objects, source, None).map_err(|problems| input.failure(problems))?;
         let mut ledger = empty_ledger();
         input.refuse(input.plan.commands.iter().filter_map(|command| check(&mut ledger, command).err()).collect())?;
         manifests.notes.iter().for_each(output::remark);
         input.plan.warnings.iter().for_each(|warning| output::remark(format_args!("warning: {warning}")));
         Ok(input)
+    }
+
+    /// Refuses files that would change nothing, or with `--prune` delete everything.
+    pub fn require_declarations(&self) -> Result<(), Failure> {
+        let why = match self.objects.first() {
+            _ if !(self.plan.declared.is_empty() && self.plan.commands.is_empty()) => return Ok(()),
+            None => "the files contain no object of a supported kind".to_owned(),
+            Some(first) => format!(
+                "the files contain nothing to store: an object such as {} counts only for the StatefulSets and Pods \
+                 of the same call",
+                first.reference()
+            ),
+        };
+        Err(Failure::Refused(why))
+    }
+
+    /// Plans again for the objects that the source has declared before, on which the blocks on networks depend.
+    pub fn adapt_to_ledger(&mut self, source: &Source, declared: Vec<ObjectId>) -> Result<(), Failure> {
+        let reserved =
+            declared.into_iter().filter_map(|id| if let ObjectId::Reservation(id) = id { Some(id) } else { None });
+        let reserved: BTreeSet<_> = reserved.filter(|id| id.network().is_some()).collect();
+        if !reserved.is_empty() {
+            let plan = translate::plan_over(&reserved, &self.objects, source, None).map_err(|it| self.failure(it))?;
+            let printed: BTreeSet<_> = self.plan.warnings.iter().collect();
+            let new = plan.warnings.iter().filter(|it| !printed.contains(it));
+            new.for_each(|warning| output::remark(format_args!("warning: {warning}")));
+            self.plan = plan;
+        }
+        Ok(())
     }
 
     /// Checks the limit that only the controller knows. A StatefulSet may keep the replicas that it has: R5.6.

@@ -1,5 +1,6 @@
 //! Watches manifest files and reapplies them when they change.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -52,14 +53,16 @@ impl Applied {
     }
 
     /// Applies what differs from what was proposed last; objects that are not declared any more are deleted.
-    pub async fn apply(&mut self, input: Input) -> Result<Outcome, Failure> {
+    pub async fn apply(&mut self, mut input: Input) -> Result<Outcome, Failure> {
         input.check_settings(&self.client).await?;
+        self.await_writes().await?;
+        let declared = self.node.read(|ledger| translate::gone(ledger.tables(), &self.source, &BTreeMap::new()));
+        input.adapt_to_ledger(&self.source, declared.into_iter().map(|(id, _)| id).collect())?;
         let plan = &input.plan;
         let actions: Vec<Action> = plan.commands.iter().map(|command| command.action.clone()).collect();
         let new: Vec<Action> = actions.iter().filter(|action| !self.proposed.contains(action)).cloned().collect();
         let mut results = declare(&self.client, &self.source, &new).await?;
-        let current = self.node.read_index(Instant::now() + CALL).await;
-        current.map_err(|error| Failure::Replica(error.to_string()))?;
+        self.await_writes().await?;
         let gone = self.node.read(|ledger| translate::gone(ledger.tables(), &self.source, &plan.declared));
         let deletions = translate::deletions(&gone, &self.source, None);
         let deletions: Vec<Action> = deletions.into_iter().map(|command| command.action).collect();
@@ -70,6 +73,12 @@ impl Applied {
         accepted.iter().filter(|result| !result.notes.is_empty()).for_each(|result| remarks(&result.text));
         let refused = refused.iter().map(|result| input.refusal(result)).collect();
         Ok(Outcome { objects: plan.declared.len(), refused, proposed: new.len() + deletions.len() })
+    }
+
+    /// Waits until this replica's ledger has every acknowledged write.
+    async fn await_writes(&self) -> Result<(), Failure> {
+        let current = self.node.read_index(Instant::now() + CALL).await;
+        current.map(drop).map_err(|error| Failure::Replica(error.to_string()))
     }
 }
 

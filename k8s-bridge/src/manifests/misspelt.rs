@@ -7,7 +7,7 @@ use crate::objects::Kind;
 use crate::objects::spelling::nearest;
 
 /// The API groups of the kinds that are read. Kubernetes' core has no name.
-const GROUPS: [&str; 3] = ["", "apps", "crd.antrea.io"];
+const GROUPS: [&str; 4] = ["", "apps", "crd.antrea.io", "k8s.cni.cncf.io"];
 
 /// What the `apiVersion` and the `kind` of an object should have been.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,6 +62,8 @@ mod tests {
             ("apps/v1", "Statefulset", "StatefulSet"),
             ("apps/v1beta2", "StatefulSet", "StatefulSet"),
             ("extensions/v1beta1", "StatefulSet", "StatefulSet"),
+            ("k8s.cni.cncf.io/v1", "NetworkAttachementDefinition", "NetworkAttachmentDefinition"),
+            ("k8s.cni.cncf.io/v1beta1", "NetworkAttachmentDefinition", "NetworkAttachmentDefinition"),
             ("v1", "Lst", "List"),
             ("v1", "list", "List"),
             ("v1", "Podlist", "PodList"),
@@ -90,6 +92,7 @@ mod tests {
             ("projectcalico.org/v3", "IPPool"),
             ("kubeovn.io/v1", "IPPool"),
             ("whereabouts.cni.cncf.io/v1alpha1", "IPPool"),
+            ("k8s.cni.cncf.io/v1beta1", "MultiNetworkPolicy IPAMClaim"),
             ("longhorn.io/v1beta2", "Node"),
             ("apps.kruise.io/v1beta1", "StatefulSet"),
         ] {

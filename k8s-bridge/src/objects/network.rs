@@ -12,10 +12,19 @@ use super::{ObjectMeta, Pod};
 
 /// The networks that a Pod joins beside the default one.
 pub const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
+/// The network that takes the place of a Pod's default network.
+pub const DEFAULT_NETWORK: &str = "v1.multus-cni.io/default-network";
+/// Where Multus looks for a default network without a namespace, unless its `multusNamespace` is another.
+const MULTUS_NAMESPACE: &str = "kube-system";
 /// The interfaces and addresses that Multus has set up for a Pod.
 pub const NETWORK_STATUS: &str = "k8s.v1.cni.cncf.io/network-status";
 /// The `ipam.type` of Holdfast's plugin.
 pub const IPAM_TYPE: &str = "holdfast-ipam";
+
+/// Whether these annotations of a Pod name any network.
+pub fn selects_networks(annotations: &BTreeMap<Name, Name>) -> bool {
+    annotations.contains_key(NETWORKS) || annotations.contains_key(DEFAULT_NETWORK)
+}
 
 /// A network that Pods can join.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -69,12 +78,32 @@ pub struct Selection {
     ips: Value,
     #[serde(rename = "cni-args")]
     cni_args: Value,
+    /// The `IPAMClaim` of a KubeVirt VM.
+    #[serde(rename = "ipam-claim-reference", deserialize_with = "null_is_default")]
+    pub claim: Name,
+    /// Whether it is from [`DEFAULT_NETWORK`].
+    #[serde(skip)]
+    pub replaces_default: bool,
 }
 
 impl Selection {
-    /// The networks of a Pod in this namespace, completed as Multus does. Both forms of the annotation are read.
+    /// The networks of a Pod in this namespace, completed as Multus does. A default network comes last.
     pub fn all(annotations: &BTreeMap<Name, Name>, namespace: &Name) -> Result<Vec<Selection>, String> {
-        let text = annotations.get(NETWORKS).map_or("", |text| text.trim());
+        let text = |key| annotations.get(key).map_or("", |text| text.trim());
+        let mut all = Selection::parse_list(text(NETWORKS), namespace)?;
+        let default = Selection::parse_list(text(DEFAULT_NETWORK), &MULTUS_NAMESPACE.into());
+        let default = default.map_err(|allowed| format!("in {DEFAULT_NETWORK}, {allowed}"))?.into_iter().next();
+        all.extend(default.map(|it| Selection { interface: "eth0".into(), replaces_default: true, ..it }));
+        Ok(all)
+    }
+
+    /// `NAMESPACE/NAME`, as a Pod's network status has it.
+    pub fn network_id(&self) -> Name {
+        format!("{}/{}", self.namespace, self.name).into()
+    }
+
+    /// Reads either form of an annotation.
+    fn parse_list(text: &str, namespace: &Name) -> Result<Vec<Selection>, String> {
         let mut all: Vec<Selection> = if text.contains(['[', '{', '"']) {
             serde_json::from_str(text).map_err(|error| format!("a JSON list of networks ({error})"))?
         } else {
@@ -100,6 +129,12 @@ impl Selection {
         let (name, interface) = rest.split_once('@').unwrap_or((rest, ""));
         let [namespace, name, interface] = [namespace, name, interface].map(|part| Name::from(part.trim()));
         Selection { name, namespace, interface, ..Selection::default() }
+    }
+
+    /// The valid addresses that the Pod asks for on this network.
+    pub fn list_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let texts = [&self.ips, &self.cni_args["ips"]].into_iter().filter_map(Value::as_array).flatten();
+        texts.filter_map(|text| address::parse(text.as_str()?.split('/').next()?).ok())
     }
 
     /// Whether the Pod asks for certain addresses on this network.

@@ -235,7 +235,7 @@ impl<L: Ledger> Reconciler<L> {
         };
         let namespace = self.objects.cache.namespace(&key.namespace);
         let accepted = self.ledger.read(|ledger| Accepted::of(ledger.tables(), object));
-        let translated = match translate::translate_among(accepted, object, namespace.as_ref(), &self.objects.cache) {
+        let translated = match translate::translate_among(accepted, object, namespace.as_ref(), &*self.objects) {
             Ok(translated) => translated,
             Err(problems) => {
                 self.refuse_malformed(key, live, &problems);

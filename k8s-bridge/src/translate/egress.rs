@@ -33,7 +33,9 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
     selectors(&spec.applied_to, diagnostics);
     check_static_node(egress, &items, diagnostics);
     let (applied_to, bandwidth) = (spec.applied_to.clone(), spec.bandwidth.clone());
-    let rest = OpaqueFields { applied_to, bandwidth, steering: steering(&metadata.annotations, diagnostics) }.to_text();
+    let steering = steering(&metadata.annotations, diagnostics);
+    let static_node = metadata.annotations.get(annotations::STATIC_NODE).cloned();
+    let rest = OpaqueFields { applied_to, bandwidth, steering, static_node }.to_text();
     if rest.len() > PutEgress::REST_MAX {
         let allowed = format!(
             "appliedTo, bandwidth and destinations together must not exceed {} bytes of JSON",
@@ -51,7 +53,6 @@ pub(super) fn egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgres
     }
 }
 
-/// The ledger does not store this annotation: the Egress gateway reads it from the watch.
 fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Diagnostics) {
     let Some(node) = egress.metadata.annotations.get(annotations::STATIC_NODE) else { return };
     let field = annotations::field("metadata", annotations::STATIC_NODE);

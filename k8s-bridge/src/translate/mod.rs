@@ -22,6 +22,7 @@ mod translated;
 mod uid;
 mod validation;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -40,13 +41,18 @@ pub use pod::{
     PodWish, Remains, is_gone as pod_is_gone, member, named_and_used, names_others, remains, wish as pod_wish,
     wish_among as pod_wish_among,
 };
+pub(crate) use pod::{asks_for, find_ordinal};
+pub(crate) use pool::check_range_count;
 pub use stateful_set::served_networks;
+pub use steering::check_egress_limits;
 pub use translated::{Extension, Translated, Warning};
 
+use crate::diagnostics::reasons::EventReason;
 use crate::objects::key::Key;
 use crate::objects::problem::FieldProblem;
 use crate::objects::steering::Balance;
 use crate::objects::{LabelSelector, Namespace, Object, ObjectRef};
+use networks::Reapplied;
 use uid::uid;
 use validation::Diagnostics;
 
@@ -66,6 +72,28 @@ pub struct Plan {
     pub declared: BTreeMap<ObjectId, Name>,
     /// What its author should know.
     pub warnings: Vec<Warning>,
+}
+
+impl Plan {
+    /// Declares the reservations of a StatefulSet that only a mistake in a network may hide. Returns whether it has any.
+    fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
+        let Object::StatefulSet(set) = object else { return false };
+        let (id, uid) = (stateful_set::id_of(&set.metadata), uid(object.kind(), &set.metadata));
+        let (layout, count) =
+            (LazyCell::new(|| stateful_set::layout_of(object, namespace, around)), self.declared.len());
+        let on_networks = around.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
+        for kept in on_networks.filter(|it| layout.keeps_reservation(it)) {
+            if self.declared.insert(ObjectId::Reservation(kept.clone()), uid.clone()).is_none() {
+                let text = format!("the block of {kept} is kept as it is, until all of its networks can be read");
+                self.warnings.push(Warning {
+                    object: object.reference(),
+                    reason: EventReason::AnnotationIgnored,
+                    text,
+                });
+            }
+        }
+        self.declared.len() > count
+    }
 }
 
 /// What an object asks for, in its Namespace (`None`: one without annotations). A Namespace itself asks for nothing.
@@ -117,7 +145,11 @@ pub fn translate_among(
             extension.exclude = pool::exclude(object.metadata(), put, excluded, &mut diagnostics);
         }
         (Object::Node(node), _) => extension.addresses = node::addresses(node),
-        (Object::Egress(egress), _) => extension.is_zonal = readable_steering(egress).0.balance == Balance::Zone,
+        (Object::Egress(egress), Some(Action::PutEgress(put))) => {
+            let steering = readable_steering(egress).0;
+            steering::check_families(&steering, put, around, &mut diagnostics);
+            extension.is_zonal = steering.balance == Balance::Zone;
+        }
         _ => {}
     }
     Ok(Translated { extension, ..diagnostics.finish(action)? })
@@ -130,6 +162,17 @@ pub fn check(object: &Object) -> Vec<FieldProblem> {
 
 /// The commands that declare all these objects, in order. With one problem there is no plan.
 pub fn plan<'a>(
+    objects: impl IntoIterator<Item = &'a Object>,
+    source: &Source,
+    only_in_term: Option<u64>,
+) -> Result<Plan, Vec<FieldProblem>> {
+    plan_over(&BTreeSet::new(), objects, source, only_in_term)
+}
+
+/// The same for a ledger in which the source has declared these reservations. One on a network that is missing or
+/// unreadable stays declared.
+pub fn plan_over<'a>(
+    reserved: &BTreeSet<StatefulSetId>,
     objects: impl IntoIterator<Item = &'a Object>,
     source: &Source,
     only_in_term: Option<u64>,
@@ -149,12 +192,14 @@ pub fn plan<'a>(
         })
         .collect();
     let key = |ObjectRef { namespace, name, .. }, kind| Key { kind, namespace: namespace.unwrap_or_default(), name };
-    let around: BTreeMap<Key, &Object> = objects.iter().map(|it| (key(it.reference(), it.kind()), *it)).collect();
+    let around =
+        Reapplied { objects: objects.iter().map(|it| (key(it.reference(), it.kind()), *it)).collect(), reserved };
     let mut plan = Plan::default();
     let mut problems = BTreeSet::new();
     let mut named = BTreeMap::new();
     for object in objects {
         let namespace = namespaces.get(&object.metadata().namespace()).copied();
+        problems.extend(pool::check_range_count(object));
         match translate_among(Accepted::default(), object, namespace, &around) {
             Ok(Translated { action, further, extension, warnings, .. }) => {
                 for action in &further {
@@ -162,13 +207,19 @@ pub fn plan<'a>(
                         plan.declared.insert(ObjectId::Reservation(reserve.id.clone()), reserve.uid.clone());
                     }
                 }
+                let has_kept = plan.keep_reservations(object, namespace, &around);
+                // A fixed address may belong to the network that cannot be read.
+                let is_unclear =
+                    |it: &Action| has_kept && matches!(it, Action::Reserve(it) if !it.spec.fixed.is_empty());
                 let command = |action| Command { source: source.clone(), only_in_term, action };
-                for action in action.map(|action| extension.of(action)).into_iter().chain(further) {
+                let actions = action.map(|action| extension.of(action)).into_iter().chain(further);
+                for action in actions.filter(|it| !is_unclear(it)) {
                     named.extend(pod::only_named(object).map(|addresses| (plan.commands.len(), addresses)));
                     plan.commands.push(command(action));
                 }
                 plan.warnings.extend(warnings);
                 plan.warnings.extend(pod::unread_addresses(object));
+                plan.warnings.extend(pool::warn_of_import(object));
                 plan.declared.extend(declared(object));
             }
             Err(found) => problems.extend(found),

@@ -3,9 +3,11 @@
 //! A network whose IPAM is `holdfast-ipam` gets a reservation of its own. The exception is a network that draws from
 //! the pool of the block which the pool annotation reserves: it uses that block, as it did before cluster version 2.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_cni::Ipam;
+use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::{Family, Mode, Name, Range, address, pool_spec};
 use serde::Deserialize;
 
@@ -14,7 +16,8 @@ use super::{annotations, pool};
 use crate::diagnostics::reasons::EventReason;
 use crate::objects::key::Key;
 use crate::objects::network::{IPAM_TYPE, NETWORKS, Selection, main_plugin};
-use crate::objects::{IpPool, Kind, Object};
+use crate::objects::spelling::nearest;
+use crate::objects::{IpPool, Kind, Object, ObjectMeta};
 
 /// The most networks of one StatefulSet that get a reservation.
 const NETWORKS_MAX: usize = 16;
@@ -26,6 +29,11 @@ pub trait Surroundings {
 
     /// Whether networks are read at all, so that one which is missing deserves a warning.
     fn has_networks(&self) -> bool;
+
+    /// Whether the ledger has a declaration of this reservation.
+    fn is_reserved(&self, _: &StatefulSetId) -> bool {
+        false
+    }
 }
 
 /// No other objects.
@@ -50,6 +58,35 @@ impl Surroundings for BTreeMap<Key, &Object> {
     }
 }
 
+/// The objects of manifests, and the reservations that earlier manifests have declared.
+pub(super) struct Reapplied<'a> {
+    pub objects: BTreeMap<Key, &'a Object>,
+    pub reserved: &'a BTreeSet<StatefulSetId>,
+}
+
+impl Surroundings for Reapplied<'_> {
+    fn object(&self, key: &Key) -> Option<Object> {
+        self.objects.object(key)
+    }
+
+    fn has_networks(&self) -> bool {
+        true
+    }
+
+    fn is_reserved(&self, id: &StatefulSetId) -> bool {
+        self.reserved.contains(id)
+    }
+}
+
+/// Which IPAM a network names.
+enum NetworkIpam {
+    /// `holdfast-ipam`, with its pools.
+    Ours(Vec<Name>),
+    Other,
+    /// It has none, or its configuration is on the Nodes.
+    Unknown,
+}
+
 /// A network with a reservation of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Joined {
@@ -69,6 +106,8 @@ pub(super) struct Layout {
     pub networks: Vec<Joined>,
     /// Whether a network is missing or unreadable, so that the rest may be wrong.
     pub is_partial: bool,
+    /// The networks that name neither pools nor another IPAM, perhaps by mistake.
+    undecided: Vec<String>,
     pub warnings: Vec<(EventReason, String)>,
 }
 
@@ -76,22 +115,26 @@ impl Layout {
     /// `annotated` are the pools of the pool annotation.
     pub fn of(
         annotations: &BTreeMap<Name, Name>,
-        namespace: &Name,
+        set: &StatefulSetId,
         annotated: &[Name],
         around: &dyn Surroundings,
     ) -> Layout {
         let mut layout = Layout { pools: annotated.to_vec(), ..Layout::default() };
-        let selected = Selection::all(annotations, namespace).unwrap_or_else(|allowed| {
+        let selected = Selection::all(annotations, &set.namespace).unwrap_or_else(|allowed| {
             layout.is_partial = true;
             layout.warnings.push((EventReason::AnnotationMalformed, format!("the value is not allowed: {allowed}")));
             Vec::new()
         });
         let mut without_pools = Vec::new();
         for (at, one) in selected.iter().enumerate().filter(|(_, one)| !one.names_addresses()) {
-            let label = label(one, &selected[..at], namespace);
-            let mut pools = match pools_of(one, around) {
-                Ok(Some(pools)) => pools,
-                Ok(None) => continue,
+            let label = choose_label(&selected, at, set, around);
+            let mut pools = match read_ipam(one, around) {
+                Ok(NetworkIpam::Ours(pools)) => pools,
+                Ok(NetworkIpam::Other) => continue,
+                Ok(NetworkIpam::Unknown) => {
+                    layout.undecided.push(label);
+                    continue;
+                }
                 Err(why) => {
                     layout.is_partial = true;
                     layout.ignore(&label, &why);
@@ -104,6 +147,7 @@ impl Layout {
             }
             if pools.is_empty() {
                 layout.ignore(&label, &format!("neither its ipam.pools nor {} names a pool", annotations::POOLS));
+                layout.undecided.push(label);
             } else if layout.networks.len() == NETWORKS_MAX {
                 layout.ignore(&label, &format!("a StatefulSet has reservations on at most {NETWORKS_MAX} networks"));
             } else {
@@ -118,17 +162,22 @@ impl Layout {
             );
             layout.warnings.push((EventReason::AnnotationIgnored, text));
         }
-        layout.share(annotated, around);
+        layout.share(set, annotated, around);
         layout
+    }
+
+    /// Whether a reservation on a network stays although it is not in this layout, because a mistake may hide it.
+    pub fn keeps_reservation(&self, id: &StatefulSetId) -> bool {
+        id.network().is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
     }
 
     fn ignore(&mut self, label: &str, why: &str) {
         self.warnings.push((EventReason::AnnotationIgnored, format!("nothing is reserved on network {label}: {why}")));
     }
 
-    /// Leaves the annotation's block of each family to the first network that draws from its pool, and takes the pools
-    /// of the other networks out of the annotation's reservation.
-    fn share(&mut self, annotated: &[Name], around: &dyn Surroundings) {
+    /// Leaves the annotation's block of each family to the first network that draws from its pool, or that has used it so
+    /// far. Takes the pools of the other networks out of the annotation's reservation.
+    fn share(&mut self, set: &StatefulSetId, annotated: &[Name], around: &dyn Surroundings) {
         if self.networks.is_empty() {
             return;
         }
@@ -139,7 +188,9 @@ impl Layout {
         let firsts = Family::ALL.map(|of| annotated.iter().find(|pool| family(pool) == of));
         for first in firsts.iter().flatten() {
             let names = |network: &Joined| network.pools.contains(first);
-            if let Some(at) = self.networks.iter().position(names).filter(|_| !self.served.iter().any(names)) {
+            let lacks_block = |it: &Joined| names(it) && !around.is_reserved(&set.on_network(&it.label));
+            let at = self.networks.iter().position(lacks_block).or_else(|| self.networks.iter().position(names));
+            if let Some(at) = at.filter(|_| !self.served.iter().any(names)) {
                 self.served.push(self.networks.remove(at));
             }
         }
@@ -178,28 +229,50 @@ impl Layout {
     }
 }
 
-/// The label does not depend on the order of the networks, so reordering them changes no address.
-fn label(one: &Selection, before: &[Selection], namespace: &Name) -> String {
-    let Selection { name, interface, .. } = one;
-    let label = if one.namespace == *namespace { name.to_string() } else { format!("{}:{name}", one.namespace) };
-    let is_again = before.iter().any(|other| (&other.namespace, &other.name) == (&one.namespace, name));
-    if is_again { format!("{label}@{interface}") } else { label }
+/// Of the interfaces on one network, the first that has no reservation under its own name gets the label without a
+/// name. So reordering them changes no address.
+fn choose_label(all: &[Selection], at: usize, set: &StatefulSetId, around: &dyn Surroundings) -> String {
+    let Selection { namespace, name, .. } = &all[at];
+    let plain = if *namespace == set.namespace { name.to_string() } else { format!("{namespace}:{name}") };
+    let with_interface = |it: &Selection| format!("{plain}@{}", it.interface);
+    let takes_plain = |it: &Selection| {
+        (&it.namespace, &it.name) == (namespace, name) && !around.is_reserved(&set.on_network(&with_interface(it)))
+    };
+    if all.iter().position(takes_plain) == Some(at) { plain } else { with_interface(&all[at]) }
 }
 
-/// The pools that a network names, if its IPAM is ours.
-fn pools_of(one: &Selection, around: &dyn Surroundings) -> Result<Option<Vec<Name>>, String> {
+/// Warns of a VM's Pod that expects an `IPAMClaim` to keep its IP on one of our networks.
+pub(super) fn warn_of_claims(pod: &ObjectMeta, around: &dyn Surroundings, diagnostics: &mut Diagnostics) {
+    let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
+    let is_ignored =
+        |it: &&Selection| !it.claim.is_empty() && matches!(read_ipam(it, around), Ok(NetworkIpam::Ours(_)));
+    if let Some(Selection { name, .. }) = selected.iter().find(is_ignored) {
+        let text = format!("ipam-claim-reference has no effect on network {name}: the IP is released with this Pod");
+        diagnostics.warn(EventReason::AnnotationIgnored, text);
+    }
+}
+
+fn read_ipam(one: &Selection, around: &dyn Surroundings) -> Result<NetworkIpam, String> {
     let key = Key { kind: Kind::Network, namespace: one.namespace.clone(), name: one.name.clone() };
     let Some(Object::Network(network)) = around.object(&key) else {
         return Err(format!("{key} was not found, or may not be read"));
     };
     let mut config = network.config().map_err(|error| format!("spec.config of {key} is not JSON: {error}"))?;
-    let Some(plugin) = main_plugin(&mut config).filter(|plugin| plugin["ipam"]["type"] == IPAM_TYPE) else {
-        return Ok(None);
+    let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else { return Ok(NetworkIpam::Unknown) };
+    match ipam["type"].as_str().unwrap_or_default() {
+        IPAM_TYPE => {}
+        other if nearest(other, [IPAM_TYPE]).is_some() => {
+            return Err(format!("ipam.type of {key} is {other:?}; did you mean {IPAM_TYPE}?"));
+        }
+        _ => return Ok(NetworkIpam::Other),
+    }
+    let Some(list) = ipam.get("pools").or(ipam.get("ippools")) else {
+        // An unknown key may be a misspelt `pools`.
+        return Ipam::read(ipam).map(|_| NetworkIpam::Ours(Vec::new())).map_err(|error| format!("{key}: {error}"));
     };
-    let Some(list) = plugin["ipam"].get("pools").or(plugin["ipam"].get("ippools")) else { return Ok(Some(Vec::new())) };
     let names = Vec::<String>::deserialize(list).map_err(|_| "a list of IPPool names".to_owned());
     let pools = names.and_then(|names| annotations::pools(&names.join(",")).map_err(|fault| fault.allowed));
-    pools.map(Some).map_err(|allowed| format!("ipam.pools of {key}: {list} is not allowed: {allowed}"))
+    pools.map(NetworkIpam::Ours).map_err(|allowed| format!("ipam.pools of {key}: {list} is not allowed: {allowed}"))
 }
 
 fn ip_pool(name: &Name, around: &dyn Surroundings) -> Option<Box<IpPool>> {

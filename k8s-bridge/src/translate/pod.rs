@@ -7,13 +7,14 @@ use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, R
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
 use super::annotations;
-use super::networks::{Joined, Layout, Surroundings};
+use super::networks::{self, Joined, Layout, Surroundings};
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{namespace, stateful_set};
 use crate::diagnostics::reasons::EventReason;
 use crate::objects::key::Key;
+use crate::objects::network::Selection;
 use crate::objects::problem::FieldProblem;
 use crate::objects::{Kind, Namespace, Object, ObjectMeta, Pod};
 
@@ -81,12 +82,13 @@ pub(super) fn pod(
         let owner = OwnerRef::Pod(metadata.namespace(), metadata.name.clone());
         return Some(Action::ReleaseGrant(ReleaseGrant { owner, uid, revision: None }));
     }
+    networks::warn_of_claims(metadata, around, diagnostics);
     let key = annotations::POOLS;
     let own = diagnostics.annotation("metadata", &metadata.annotations, key, annotations::pools, None);
     let set = stateful_set_of(metadata)?;
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None));
     let id = StatefulSetId { namespace: metadata.namespace(), name: set.clone() };
-    let Layout { pools, mut networks, .. } = Layout::of(&metadata.annotations, &id.namespace, &pools, around);
+    let Layout { pools, mut networks, .. } = Layout::of(&metadata.annotations, &id, &pools, around);
     keep_reserved(&mut networks, &id, namespace, around);
     if pools.is_empty() && networks.is_empty() {
         return None;
@@ -151,11 +153,9 @@ pub fn wish_among(pod: &Object, within: &Namespace, around: &dyn Surroundings) -
     let own = diagnostics.annotation("metadata", &metadata.annotations, annotations::POOLS, annotations::pools, None);
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(Some(within), None));
     let (mut ordinal, mut reservations, mut lacking) = (None, Vec::new(), None);
-    if let Some(set) = stateful_set_of(metadata)
-        && let Some(number) = ordinal_of(&metadata.name, &set)
-    {
+    if let Some((set, number)) = find_ordinal(metadata) {
         let id = StatefulSetId { namespace: metadata.namespace(), name: set };
-        let mut layout = Layout::of(&metadata.annotations, &id.namespace, &pools, around);
+        let mut layout = Layout::of(&metadata.annotations, &id, &pools, around);
         let joined = layout.networks.len();
         keep_reserved(&mut layout.networks, &id, Some(within), around);
         reservations.extend((!layout.pools.is_empty()).then(|| id.clone()));
@@ -242,6 +242,14 @@ pub fn names_others(object: &Object, is_held: impl Fn(&IpAddr) -> bool) -> bool 
     named.is_some_and(|named| !named.is_empty() && !named.iter().any(is_held))
 }
 
+/// Whether a Pod names this address, in its annotation or for one of its networks.
+pub(crate) fn asks_for(object: &Object, address: IpAddr) -> bool {
+    let metadata = object.metadata();
+    let fixed = metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
+    let selected = Selection::all(&metadata.annotations, &metadata.namespace()).unwrap_or_default();
+    fixed.into_iter().flatten().chain(selected.iter().flat_map(Selection::list_addresses)).any(|it| it == address)
+}
+
 /// The addresses that a Pod names itself and runs with.
 pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
     let Object::Pod(pod) = object else { return Vec::new() };
@@ -269,6 +277,12 @@ pub(super) fn unread_addresses(object: &Object) -> Option<Warning> {
         let text = format!("{field} has no effect here: it applies only to Pod templates (spec.template.metadata)");
         Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
     })
+}
+
+/// The StatefulSet and the ordinal of a Pod, if it has them.
+pub(crate) fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
+    let set = stateful_set_of(metadata)?;
+    ordinal_of(&metadata.name, &set).map(|ordinal| (set, ordinal))
 }
 
 /// The StatefulSet that controls a Pod.

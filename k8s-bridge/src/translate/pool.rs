@@ -5,10 +5,13 @@ use holdfast_statemachine::command::{PutPool, RangeSpec, Selector, Subnet, Tenan
 use holdfast_statemachine::{Millis, PoolId, PoolKind, Range, Rejection, address, pool_spec};
 
 use super::annotations;
+use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
+use crate::crds::RANGES_MAX;
 use crate::diagnostics::reasons::EventReason;
-use crate::objects::{ExternalIpPool, IpPool, IpRange, Kind, ObjectMeta, SubnetInfo};
+use crate::objects::problem::FieldProblem;
+use crate::objects::{ExternalIpPool, IpPool, IpRange, Kind, Object, ObjectMeta, SubnetInfo};
 
 pub(super) fn ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> PutPool {
     if pool.spec.subnet_info.is_none() {
@@ -76,6 +79,9 @@ pub(super) fn exclude(
     let key = annotations::EXCLUDE;
     let exclude = diagnostics.annotation("metadata", &metadata.annotations, key, annotations::exclude, accepted);
     let Some(exclude) = exclude else { return Vec::new() };
+    for item in metadata.annotations.get(key).into_iter().flat_map(|text| text.split(',')) {
+        warn_of_host_bits(&annotations::field("metadata", key), item.trim(), diagnostics);
+    }
     // Whoever lists the gateway means no more than what the pool does anyway.
     let gateway = pool_spec::gateway(put).and_then(|gateway| Range::new(gateway, gateway));
     let written = put.ranges.iter().filter_map(|range| match range {
@@ -91,6 +97,27 @@ pub(super) fn exclude(
         );
     }
     exclude
+}
+
+/// The limit that the CRD enforces in a cluster. Antrea's CRDs have none, so their pools are not checked.
+pub(crate) fn check_range_count(object: &Object) -> Option<FieldProblem> {
+    let count = match object {
+        Object::IpPool(pool) => pool.spec.ip_ranges.len(),
+        Object::ExternalIpPool(pool) => pool.spec.ip_ranges.len(),
+        _ => return None,
+    };
+    let (value, allowed) = (format!("{count} ranges"), format!("at most {RANGES_MAX} ranges"));
+    (count > RANGES_MAX as usize).then(|| FieldProblem::text(&object.reference(), "spec.ipRanges", &value, allowed))
+}
+
+/// Warns of a pool in a file that is to import: only the Kubernetes bridge records what running Pods show.
+pub(super) fn warn_of_import(object: &Object) -> Option<Warning> {
+    let imports = object.metadata().annotations.get(annotations::IMPORT).is_some_and(|value| value == "true");
+    (imports && object.kind() == Kind::IpPool).then(|| {
+        let field = annotations::field("metadata", annotations::IMPORT);
+        let text = format!("{field} has no effect in a file: record IPs in use with `holdfast grant --address`");
+        Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
+    })
 }
 
 fn cool_down(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> Millis {
@@ -118,7 +145,7 @@ fn ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<RangeSpec> 
         let at = format!("spec.ipRanges[{i}]");
         match (&range.cidr, &range.start, &range.end) {
             (Some(cidr), None, None) => {
-                warn_of_host_bits(&at, cidr, diagnostics);
+                warn_of_host_bits(&format!("{at}.cidr"), cidr, diagnostics);
                 ranges.push(RangeSpec::Cidr(cidr.clone()));
             }
             (None, Some(start), Some(end)) => ranges.push(RangeSpec::StartEnd(start.clone(), end.clone())),
@@ -138,7 +165,7 @@ fn warn_of_host_bits(at: &str, cidr: &str, diagnostics: &mut Diagnostics) {
         && network.first() != written
     {
         let network = network.first();
-        let text = format!("{at}.cidr: {cidr} has host bits set; using {network}/{length}");
+        let text = format!("{at}: {cidr} has host bits set; using {network}/{length}");
         diagnostics.warn(EventReason::HostBitsSet, text);
     }
 }

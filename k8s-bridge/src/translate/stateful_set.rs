@@ -12,8 +12,8 @@ use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{Accepted, annotations, duration, namespace};
 use crate::diagnostics::reasons::EventReason;
-use crate::objects::network::NETWORKS;
-use crate::objects::{Kind, Namespace, Object, StatefulSet};
+use crate::objects::network::selects_networks;
+use crate::objects::{Kind, Namespace, Object, ObjectMeta, StatefulSet};
 
 /// The most Pods of one StatefulSet that the ledger reserves for.
 const REPLICAS_MAX: u32 = 1_000_000;
@@ -77,13 +77,20 @@ pub(super) fn reserve(
     };
     let layout = layout(set, &pools, around);
     layout.warn(around, diagnostics);
-    let id = StatefulSetId { namespace: metadata.namespace(), name: metadata.name.clone() };
+    let id = id_of(metadata);
     let (own, networks) = by_network(&id, &layout, &fixed, accepted, around);
-    let left = accepted.networks.iter().filter(|(id, _)| !layout.is_partial && networks.iter().all(|(of, _)| of != id));
+    let left = accepted
+        .networks
+        .iter()
+        .filter(|(id, _)| !layout.keeps_reservation(id) && networks.iter().all(|(of, _)| of != id));
     let left: Vec<_> = left.map(|(id, row)| ReleaseReservation { id: id.clone(), uid: row.uid.clone() }).collect();
     diagnostics.further.extend(networks.into_iter().map(|(id, draws)| Action::Reserve(reserve(id, draws))));
     diagnostics.further.extend(left.into_iter().map(Action::ReleaseReservation));
     reserve(id, own)
+}
+
+pub(super) fn id_of(set: &ObjectMeta) -> StatefulSetId {
+    StatefulSetId { namespace: set.namespace(), name: set.name.clone() }
 }
 
 /// The pools and the fixed addresses of one reservation.
@@ -95,7 +102,7 @@ pub(super) fn layout(set: &StatefulSet, pools: &[Name], around: &dyn Surrounding
     if template.spec.host_network {
         return Layout::default();
     }
-    Layout::of(&template.metadata.annotations, &set.metadata.namespace(), pools, around)
+    Layout::of(&template.metadata.annotations, &id_of(&set.metadata), pools, around)
 }
 
 /// The same for a StatefulSet as it is written. Nothing is reported.
@@ -154,7 +161,7 @@ fn wanted(
         return (Vec::new(), Vec::new());
     }
     let pools = pools.unwrap_or_else(|| diagnostics.namespace_pools(namespace, accepted.pools.clone()));
-    if pools.is_empty() && !fixed.is_empty() && !own.contains_key(NETWORKS) {
+    if pools.is_empty() && !fixed.is_empty() && !selects_networks(own) {
         let field = annotations::field(at, annotations::FIXED);
         let text = format!("{field} has no effect: {} names no pool, here or on the Namespace", annotations::POOLS);
         diagnostics.warn(EventReason::AnnotationIgnored, text);

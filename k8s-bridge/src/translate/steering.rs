@@ -5,13 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_statemachine::{Name, address};
+use holdfast_statemachine::command::{EgressItem, PutEgress};
+use holdfast_statemachine::{Family, Name, address, pool_spec};
 use ipnet::IpNet;
 
 use super::annotations::{self, BALANCE, DESTINATIONS, DESTINATIONS_MAX, EXCLUDED_DESTINATIONS, Fault, SOURCE_PORTS};
+use super::networks::Surroundings;
+use super::pool;
 use super::validation::Diagnostics;
 use crate::diagnostics::reasons::EventReason;
+use crate::objects::key::Key;
+use crate::objects::opaque_fields::OpaqueFields;
 use crate::objects::steering::{Balance, Steering};
+use crate::objects::{Kind, Object};
 
 /// An annotation that cannot be read refuses the Egress, and has its default in the result.
 pub(super) fn steering(all: &BTreeMap<Name, Name>, diagnostics: &mut Diagnostics) -> Steering {
@@ -27,7 +33,44 @@ pub(super) fn steering(all: &BTreeMap<Name, Name>, diagnostics: &mut Diagnostics
         let text = format!("{field}: {named} has no effect: it is within {excluded} in {EXCLUDED_DESTINATIONS}");
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
+    let is_stray = |it: &&IpNet| !steering.prefixes().any(|named| named.contains(*it) || it.contains(&named));
+    if let Some(stray) = steering.excluded.iter().find(is_stray) {
+        let field = annotations::field("metadata", EXCLUDED_DESTINATIONS);
+        let text = format!("{field}: {stray} has no effect: it is outside {DESTINATIONS}");
+        diagnostics.warn(EventReason::AnnotationIgnored, text);
+    }
     steering
+}
+
+/// Warns of a destination for whose family the Egress has no IP, as far as its pools are known.
+pub(super) fn check_families(
+    steering: &Steering,
+    put: &PutEgress,
+    around: &dyn Surroundings,
+    diagnostics: &mut Diagnostics,
+) {
+    let find_family = |item: &EgressItem| {
+        item.address.map(Family::of).or_else(|| {
+            let object = around.object(&Key::cluster(Kind::ExternalIpPool, item.pool.clone()?))?;
+            let Object::ExternalIpPool(found) = &object else { return None };
+            pool_spec::family(&pool::external_ip_pool(found, &mut Diagnostics::new(object.reference())))
+        })
+    };
+    let lacks_ip =
+        |it: &&IpNet| put.items.iter().all(|item| find_family(item).is_some_and(|of| of != Family::of(it.addr())));
+    if let Some(named) = steering.destinations.iter().find(lacks_ip) {
+        let field = annotations::field("metadata", DESTINATIONS);
+        let text = format!("{field}: traffic to {named} is dropped: the Egress has no IP of that family");
+        diagnostics.warn(EventReason::AnnotationIgnored, text);
+    }
+}
+
+/// Checks the limits on `PutEgress::rest` of an Egress that comes as a command, and not as an object.
+pub fn check_egress_limits(rest: &str) -> Result<(), Fault> {
+    let Steering { destinations, excluded, .. } = OpaqueFields::from_text(rest).steering;
+    [destinations, excluded]
+        .into_iter()
+        .try_for_each(|it| annotations::short(Vec::from_iter(it), DESTINATIONS_MAX).map(drop))
 }
 
 /// An empty list is refused. It is most likely a template's missing value, and must not stand for all destinations.

@@ -3,7 +3,6 @@
 //! Their CRD comes with Multus. It may be missing or be installed later, so only the CNI ADD of a Pod with secondary
 //! networks waits for the initial list.
 
-use holdfast_statemachine::Name;
 use kube::api::ListParams;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -14,14 +13,15 @@ use super::informer::Informer;
 use super::live::Live;
 use super::watched::{Networks, Watched};
 use crate::objects::key::Key;
-use crate::objects::network::NETWORKS;
+use crate::objects::network::{DEFAULT_NETWORK, NETWORKS};
 use crate::objects::{Kind, Object};
 use crate::requests::{PATIENCE, pause};
 
-/// The networks annotation of a StatefulSet's Pod template.
-fn joined(set: &Live) -> Option<&Name> {
-    let Ok(Object::StatefulSet(set)) = &set.object else { return None };
-    set.spec.template.metadata.annotations.get(NETWORKS)
+/// Whether a network annotation of a StatefulSet's Pod template contains this text.
+fn mentions_network(set: &Live, text: &str) -> bool {
+    let Ok(Object::StatefulSet(set)) = &set.object else { return false };
+    let annotations = &set.spec.template.metadata.annotations;
+    [NETWORKS, DEFAULT_NETWORK].iter().any(|key| annotations.get(*key).is_some_and(|it| it.contains(text)))
 }
 
 impl Informer {
@@ -81,7 +81,7 @@ impl Informer {
             Kind::IpPool if is_other_spec && self.objects.cache.networks() == NetworkList::Known => {
                 self.queue_joining("");
             }
-            Kind::StatefulSet if is_other_spec && now.as_deref().and_then(joined).is_some() => {
+            Kind::StatefulSet if is_other_spec && now.as_deref().is_some_and(|set| mentions_network(set, "")) => {
                 self.objects.networks_wanted.notify_one();
                 self.queues.reconcile.add_all(self.objects.cache.pods_of(key));
             }
@@ -93,7 +93,7 @@ impl Informer {
     fn queue_joining(&self, text: &str) {
         let cache = &self.objects.cache;
         let sets = cache.all(Kind::StatefulSet).into_iter();
-        let sets = sets.filter(|(_, set)| joined(set).is_some_and(|networks| networks.contains(text)));
+        let sets = sets.filter(|(_, set)| mentions_network(set, text));
         self.queues.reconcile.add_all(sets.flat_map(|(key, _)| cache.pods_of(&key).into_iter().chain([key])));
     }
 }

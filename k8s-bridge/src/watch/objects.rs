@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_statemachine::command::StatefulSetId;
 use kube::{Api, Client, Resource};
 use tokio::sync::Notify;
 
@@ -10,9 +11,10 @@ use super::live::Live;
 use super::watched::{
     Egresses, ExternalIpPools, IpPools, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable, Watched,
 };
-use crate::objects::Kind;
 use crate::objects::key::Key;
+use crate::objects::{Kind, Object};
 use crate::requests::{Absent, or_absent};
+use crate::translate::Surroundings;
 
 /// The objects, for one leader session.
 pub struct Objects {
@@ -22,12 +24,32 @@ pub struct Objects {
     pub cache: Cache,
     /// Notified when a StatefulSet joins networks, so that their CRD is looked for at once.
     pub networks_wanted: Notify,
+    is_reserved: Box<dyn Fn(&StatefulSetId) -> bool + Send + Sync>,
+}
+
+impl Surroundings for Objects {
+    fn object(&self, key: &Key) -> Option<Object> {
+        self.cache.object(key)
+    }
+
+    fn has_networks(&self) -> bool {
+        self.cache.has_networks()
+    }
+
+    fn is_reserved(&self, id: &StatefulSetId) -> bool {
+        (self.is_reserved)(id)
+    }
 }
 
 impl Objects {
     /// Nothing is seen yet.
     pub fn new(client: Client) -> Objects {
-        Objects { client, cache: Cache::default(), networks_wanted: Notify::new() }
+        Objects { client, cache: Cache::default(), networks_wanted: Notify::new(), is_reserved: Box::new(|_| false) }
+    }
+
+    /// Lets translations look up whether the ledger has a reservation.
+    pub fn with_reservations(self, is_reserved: impl Fn(&StatefulSetId) -> bool + Send + Sync + 'static) -> Objects {
+        Objects { is_reserved: Box::new(is_reserved), ..self }
     }
 
     /// An object as the API server has it now, or the proof that there is none.

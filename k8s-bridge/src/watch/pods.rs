@@ -7,7 +7,7 @@ use holdfast_statemachine::row::PodRef;
 
 pub use crate::events::node_problems::NodeProblems;
 use crate::objects::key::Key;
-use crate::objects::network::NETWORKS;
+use crate::objects::network::selects_networks;
 use crate::objects::static_pod;
 use crate::objects::{Kind, Object};
 use crate::requests::answered;
@@ -73,10 +73,10 @@ impl PodView {
         let (Ok(object), Ok(Object::Namespace(namespace))) = (&live.object, &namespace.object) else {
             return Err(Unserved::Refused(format!("{key} or its Namespace is invalid")));
         };
-        if objects.cache.networks() == NetworkList::Pending && object.metadata().annotations.contains_key(NETWORKS) {
+        if objects.cache.networks() == NetworkList::Pending && selects_networks(&object.metadata().annotations) {
             return Err(Unserved::NotYet("the leader has not yet listed the NetworkAttachmentDefinitions".to_owned()));
         }
-        let wish = translate::pod_wish_among(object, namespace, &objects.cache).map_err(|problems| {
+        let wish = translate::pod_wish_among(object, namespace, &*objects).map_err(|problems| {
             Unserved::Refused(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
         })?;
         if let Some(set) = wish.lacking.as_ref().map(Key::stateful_set) {

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::live::Live;
 use crate::objects::key::Key;
-use crate::objects::network::{NETWORK_STATUS, NETWORKS};
+use crate::objects::network::{DEFAULT_NETWORK, NETWORK_STATUS, NETWORKS};
 use crate::objects::static_pod;
 use crate::objects::{self, Kind, Object};
 use crate::translate::annotations;
@@ -178,7 +178,11 @@ fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
     if kind != Kind::Node && kind != Kind::Namespace {
         metadata.labels.clear();
     }
-    let foreign = if kind == Kind::Node { objects::Node::CALICO_ADDRESSES } else { [NETWORKS, NETWORK_STATUS] };
+    let foreign: &[&str] = if kind == Kind::Node {
+        &objects::Node::CALICO_ADDRESSES
+    } else {
+        &[NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS]
+    };
     metadata.annotations.retain(|key, _| annotations::is_read(key) || foreign.contains(&&**key));
     if metadata.annotations.is_empty() {
         // Unlike `retain`, this frees the map's last node.

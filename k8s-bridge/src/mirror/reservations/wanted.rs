@@ -16,7 +16,7 @@ use crate::objects::Kind;
 use crate::objects::key::Key;
 use crate::status::{Refusal, ReservationStatus, Times, cut_message, refuse, reservation_status, time_of};
 use crate::translate::{Surroundings, served_networks};
-use crate::watch::Cache;
+use crate::watch::Objects;
 
 /// Who owns a Reservation. It is deleted together with its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,11 +47,11 @@ pub struct NotKnown;
 pub fn wanted<L: Ledger>(
     ledger: &TermLedger<L>,
     feedback: &Feedback,
-    cache: &Cache,
+    objects: &Objects,
     key: &Key,
 ) -> Result<Option<Wanted>, NotKnown> {
     let Some(ObjectId::Reservation(id)) = key.object() else { return Ok(None) };
-    let refusal = feedback.refusal(key);
+    let (cache, refusal) = (&objects.cache, feedback.refusal(key));
     // A StatefulSet that was never accepted has a Reservation all the same, which says why.
     let refused = refusal.as_ref().and_then(|_| cache.uid(key));
     let now = Timestamp::now();
@@ -75,7 +75,7 @@ pub fn wanted<L: Ledger>(
     });
     let Some((owner, mut status, is_known, granted)) = found else { return Ok(None) };
     if let Some(set) = cache.object(key) {
-        for (network, pools) in served_networks(&set, cache.namespace(&key.namespace).as_ref(), cache) {
+        for (network, pools) in served_networks(&set, cache.namespace(&key.namespace).as_ref(), objects) {
             status.name_network(&network, &pools);
         }
     }

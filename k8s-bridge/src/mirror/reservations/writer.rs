@@ -89,7 +89,7 @@ impl<L: Ledger> Reservations<L> {
             // Another replica leads already.
             return Ok(());
         }
-        let wanted = wanted(&self.ledger, &self.feedback, &self.objects.cache, key);
+        let wanted = wanted(&self.ledger, &self.feedback, &self.objects, key);
         // The next check of the pool's list has more information.
         let wanted = wanted.map_err(|NotKnown| Failure::Outdated)?;
         match (wanted, there) {
