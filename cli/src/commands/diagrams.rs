@@ -18,26 +18,34 @@ const BAR: u32 = 40;
 /// Where in a pool addresses are held. `held` is in ascending order.
 pub fn pool_map(pool: &v1::Pool, held: &[IpAddr]) -> String {
     let ranges: Vec<Range> = pool.ranges.iter().filter_map(|text| range(text)).collect();
-    let total = size(pool);
-    let scale = total.div_ceil(CELLS).next_power_of_two();
-    let legend = match scale {
+    let withheld: Vec<Range> = pool.withheld.iter().filter_map(|text| range(text)).collect();
+    let scale = count_addresses(&pool.ranges).div_ceil(CELLS).next_power_of_two();
+    let mut legend = match scale {
         1 => "█ held  · not held".to_owned(),
         _ => format!("held, per {scale} addresses:  █ all  ▓ half or more  ░ some  · none"),
     };
+    if !withheld.is_empty() {
+        legend.push_str("  × withheld");
+    }
     let mut table = Table::new(&["FROM", &legend]);
     for line in ranges.into_iter().flat_map(|range| pieces(range, scale * LINE)) {
-        table.push(vec![line.first().to_string(), pieces(line, scale).map(|piece| cell(piece, held)).collect()]);
+        let cells = pieces(line, scale).map(|piece| cell(piece, held, &withheld));
+        table.push(vec![line.first().to_string(), cells.collect()]);
     }
     let v1::Pool { kind, name, used, kept, cooling, .. } = pool;
     format!(
         "{kind} {name}: {}, {used} used, {kept} kept, {cooling} cooling\n{table}",
-        counted(total, "address", "addresses")
+        counted(size(pool), "address", "addresses")
     )
 }
 
-/// The number of addresses in a pool's ranges.
+/// A pool's `total`, without the cap that the message has.
 pub fn size(pool: &v1::Pool) -> u128 {
-    pool.ranges.iter().filter_map(|text| range(text)).fold(0, |sum, range| sum.saturating_add(range.len()))
+    count_addresses(&pool.ranges) - count_addresses(&pool.withheld)
+}
+
+fn count_addresses(ranges: &[String]) -> u128 {
+    ranges.iter().filter_map(|text| range(text)).fold(0, |sum, range| sum.saturating_add(range.len()))
 }
 
 /// Reads what [`Range::brief`] writes.
@@ -55,12 +63,14 @@ fn pieces(range: Range, size: u128) -> impl Iterator<Item = Range> {
     })
 }
 
-fn cell(piece: Range, held: &[IpAddr]) -> char {
+fn cell(piece: Range, held: &[IpAddr], withheld: &[Range]) -> char {
     let count = held.partition_point(|it| *it <= piece.last()) - held.partition_point(|it| *it < piece.first());
+    let usable = piece.len() - withheld.iter().filter_map(|it| it.intersection(piece)).map(Range::len).sum::<u128>();
     match count as u128 {
+        0 if usable == 0 => '×',
         0 => '·',
-        count if count == piece.len() => '█',
-        count if count * 2 >= piece.len() => '▓',
+        count if count == usable => '█',
+        count if count * 2 >= usable => '▓',
         _ => '░',
     }
 }

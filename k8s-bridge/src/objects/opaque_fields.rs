@@ -21,6 +21,9 @@ pub(crate) struct OpaqueFields {
     /// Which traffic, and by which of its IPs.
     #[serde(default, skip_serializing_if = "Steering::is_default")]
     pub(crate) steering: Steering,
+    /// `holdfast.dev/static-node`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) static_node: Option<Name>,
 }
 
 impl OpaqueFields {

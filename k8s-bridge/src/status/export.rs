@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::row::{EgressRow, PoolRow};
 use holdfast_statemachine::session::Liveness;
-use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind};
+use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Tables};
 use serde::Serialize;
 
 use super::egress::{egress_spec, egress_status};
@@ -16,7 +16,7 @@ use super::pool::{external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, 
 use super::shape::{EgressStatus, ExternalIpPoolStatus, IpPoolStatus, time_of};
 use crate::diagnostics::reasons::ConditionReason;
 use crate::objects::opaque_fields::OpaqueFields;
-use crate::objects::steering::{Balance, Steering};
+use crate::objects::steering::Steering;
 use crate::objects::{EgressSpec, ExternalIpPoolSpec, IpPoolSpec, Kind};
 use crate::translate::{annotations, duration};
 
@@ -86,19 +86,46 @@ impl Metadata {
         Metadata { name: name.clone(), uid, creation_timestamp: None, annotations: BTreeMap::new() }
     }
 
-    fn of_pool(id: &PoolId, wanted: &PutPool) -> Metadata {
-        let mut metadata = Metadata::new(&id.name, &wanted.uid);
-        if wanted.cool_down > 0 {
-            metadata.annotations.insert(annotations::COOL_DOWN, duration::format(wanted.cool_down));
-        }
-        if wanted.strict {
-            metadata.annotations.insert(annotations::STRICT, "true".to_owned());
-        }
-        let namespaces = Some(wanted.tenants.namespaces.to_string()).filter(|selector| !selector.is_empty());
-        metadata.annotations.extend(namespaces.map(|selector| (annotations::NAMESPACES, selector)));
-        metadata.annotations.extend(wanted.tenants.quota.map(|quota| (annotations::QUOTA, quota.to_string())));
-        metadata
+    fn of_pool(tables: &Tables, id: &PoolId, wanted: &PutPool) -> Metadata {
+        Metadata { annotations: pool_annotations(tables, id), ..Metadata::new(&id.name, &wanted.uid) }
     }
+}
+
+/// The annotations of a pool that are in effect.
+pub fn pool_annotations(tables: &Tables, id: &PoolId) -> BTreeMap<&'static str, String> {
+    let Some(PoolRow { wanted, .. }) = tables.pools().get(id) else { return BTreeMap::new() };
+    let excluded = tables.pool_exclusions().get(id).into_iter().flat_map(|row| &row.ranges).map(|range| {
+        if range.len() == 1 { range.first().to_string() } else { format!("{}-{}", range.first(), range.last()) }
+    });
+    drop_defaults([
+        (annotations::COOL_DOWN, duration::format(wanted.cool_down), "0s"),
+        (annotations::STRICT, wanted.strict.to_string(), "false"),
+        (annotations::EXCLUDE, join(excluded), ""),
+        (annotations::NAMESPACES, wanted.tenants.namespaces.to_string(), ""),
+        (annotations::QUOTA, join(wanted.tenants.quota), ""),
+    ])
+}
+
+/// The annotations of an Egress that are in effect.
+pub fn egress_annotations(tables: &Tables, name: &Name) -> BTreeMap<&'static str, String> {
+    let OpaqueFields { steering, static_node, applied_to: _, bandwidth: _ } =
+        OpaqueFields::from_text(&tables.egress_rest(name));
+    let Steering { destinations, excluded, balance, keeps_ports } = steering;
+    drop_defaults([
+        (annotations::DESTINATIONS, join(destinations), ""),
+        (annotations::EXCLUDED_DESTINATIONS, join(excluded), ""),
+        (annotations::BALANCE, balance.to_string(), "first"),
+        (annotations::SOURCE_PORTS, join(keeps_ports.then_some("keep")), ""),
+        (annotations::STATIC_NODE, join(static_node), ""),
+    ])
+}
+
+fn join(items: impl IntoIterator<Item: ToString>) -> String {
+    items.into_iter().map(|it| it.to_string()).collect::<Vec<_>>().join(",")
+}
+
+fn drop_defaults<const N: usize>(all: [(&'static str, String, &str); N]) -> BTreeMap<&'static str, String> {
+    all.into_iter().filter(|(_, value, default)| value != default).map(|(key, value, _)| (key, value)).collect()
 }
 
 /// Every pool and Egress of the ledger. `cluster` is the id of the Raft cluster.
@@ -116,15 +143,8 @@ fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Expor
     let mut metadata = Metadata::new(name, &row.uid);
     // With revision 0 the seconds are those of the object's own timestamp, else those of its first entry.
     metadata.creation_timestamp = (row.created.revision == 0).then(|| time_of(row.created.seconds));
-    let rest = ledger.tables().egress_rest(name);
-    let Steering { destinations, excluded, balance, keeps_ports } = OpaqueFields::from_text(&rest).steering;
-    for (key, cidrs) in [(annotations::DESTINATIONS, destinations), (annotations::EXCLUDED_DESTINATIONS, excluded)] {
-        let cidrs: Vec<String> = cidrs.iter().map(ToString::to_string).collect();
-        metadata.annotations.extend((!cidrs.is_empty()).then(|| (key, cidrs.join(","))));
-    }
-    metadata.annotations.extend((balance != Balance::First).then(|| (annotations::BALANCE, balance.to_string())));
-    metadata.annotations.extend(keeps_ports.then(|| (annotations::SOURCE_PORTS, "keep".to_owned())));
-    let spec = egress_spec(row, &rest);
+    metadata.annotations = egress_annotations(ledger.tables(), name);
+    let spec = egress_spec(row, &ledger.tables().egress_rest(name));
     let mut status = egress_status(ledger, row, cluster);
     // Where agents realise Egresses, `True` means that they have done so, and no row says that.
     if ledger.liveness() != Liveness::Kubelet
@@ -139,12 +159,17 @@ fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Expor
 
 fn external_ip_pool(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Exported {
     let status = external_ip_pool_status(ledger, id, row, cluster);
-    let metadata = Metadata::of_pool(id, &row.wanted);
+    let metadata = Metadata::of_pool(ledger.tables(), id, &row.wanted);
     Exported::ExternalIpPool(Whole::new(Kind::ExternalIpPool, metadata, external_ip_pool_spec(&row.wanted), status))
 }
 
 fn ip_pool(ledger: &Ledger, id: &PoolId, row: &PoolRow, cluster: &str) -> Exported {
     let held = pool_entries(ledger, row, None, usize::MAX);
     let status = ip_pool_status(ledger, id, row, cluster, held);
-    Exported::IpPool(Whole::new(Kind::IpPool, Metadata::of_pool(id, &row.wanted), ip_pool_spec(&row.wanted), status))
+    Exported::IpPool(Whole::new(
+        Kind::IpPool,
+        Metadata::of_pool(ledger.tables(), id, &row.wanted),
+        ip_pool_spec(&row.wanted),
+        status,
+    ))
 }

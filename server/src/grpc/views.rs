@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use holdfast_api::sandbox::container_id;
 use holdfast_api::v1;
+use holdfast_bridge::status::{egress_annotations, pool_annotations};
 use holdfast_statemachine::attachment::{AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Retention, StatefulSetId};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
@@ -62,7 +63,13 @@ pub fn pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
         state,
         namespaces: declared.map(|row| row.wanted.tenants.namespaces.to_string()).unwrap_or_default(),
         quota: declared.and_then(|row| row.wanted.tenants.quota),
+        annotations: to_owned_keys(pool_annotations(tables, id)),
+        withheld: ledger.list_idle(id).map(Range::brief).collect(),
     })
+}
+
+fn to_owned_keys(annotations: BTreeMap<&str, String>) -> BTreeMap<String, String> {
+    annotations.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 // A row has the reasons of the ledger's last attempt. They may have changed since, by a new pool or a holder that left,
@@ -314,6 +321,7 @@ pub fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, unplaced: &mut Unpl
         name: name.to_string(),
         source: row.source.to_string(),
         addresses: items.map(|(item, position)| egress_address(ledger, (name, position), item, unplaced)).collect(),
+        annotations: to_owned_keys(egress_annotations(ledger.tables(), name)),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Converts commands to and from protobuf. Their source is a field of the request.
 
 use holdfast_api::v1;
-use holdfast_bridge::translate::{annotations, duration};
+use holdfast_bridge::crds::RANGES_MAX;
+use holdfast_bridge::translate::{annotations, check_egress_limits, duration};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone, Grant, Kubelet,
     ObjectId, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, Rebalance,
@@ -123,12 +124,10 @@ mirrored! {
     }
     ReleaseReservation = v1::ReleaseReservation { id by set, uid by name_or_empty }
     ReleaseRetained = v1::ReleaseRetained { id by set, ordinal }
-    Tenants = v1::Tenants { namespaces by |it: Option<v1::Selector>| Selector::from_message(it.unwrap_or_default()), quota }
+    Tenants = v1::Tenants { namespaces by namespace_selector, quota }
     Grant = v1::Grant { owner by set, kind, pools, addresses }
     ReleaseGrant = v1::ReleaseGrant { owner by set, uid by name_or_empty, revision }
-    PutEgress = v1::PutEgress {
-        name, uid by name_or_empty, created, plural, items, rest by |rest| Ok(Name::from(rest))
-    } + zonal
+    PutEgress = v1::PutEgress { name, uid by name_or_empty, created, plural, items, rest by egress_rest } + zonal
     EgressItem = v1::EgressItem { pool, address }
     DeleteEgress = v1::DeleteEgress { name, uid by name_or_empty }
     PutNode = v1::PutNode { name, uid by name_or_empty, labels, ready, capacity, kubelet by kubelet } + addresses
@@ -163,6 +162,21 @@ fn pool_excluding(message: v1::PutPool) -> Result<Action, Invalid> {
 fn node_at(mut message: v1::PutNode) -> Result<Action, Invalid> {
     let addresses = Wire::from_message(std::mem::take(&mut message.addresses)).within("addresses")?;
     Ok(Action::node_at(PutNode::from_message(message)?, addresses))
+}
+
+fn egress_rest(rest: String) -> Result<Name, Invalid> {
+    check_egress_limits(&rest).map_err(|fault| Invalid::new("", fault.value, fault.allowed))?;
+    Ok(rest.into())
+}
+
+fn namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid> {
+    let selector = Selector::from_message(message.unwrap_or_default())?;
+    // No spelling of it is shorter than this.
+    let (bytes, most) = (selector.to_string().replace(' ', "").len(), annotations::SELECTOR_MAX);
+    if bytes > most {
+        return Err(Invalid::new("", format!("{bytes} bytes"), format!("at most {most} bytes")));
+    }
+    Ok(selector)
 }
 
 /// What a kubelet does about Pods that are gone. Who says nothing of it means one that is ready.
@@ -272,6 +286,10 @@ impl Wire for PutPool {
     }
 
     fn from_message(message: v1::PutPool) -> Result<PutPool, Invalid> {
+        if message.ranges.len() > RANGES_MAX as usize {
+            let count = format!("{} ranges", message.ranges.len());
+            return Err(Invalid::new("ranges", count, format!("at most {RANGES_MAX} ranges")));
+        }
         let cool_down = Some(message.cool_down).filter(|text| !text.is_empty());
         Ok(PutPool {
             pool: set(message.pool).within("pool")?,

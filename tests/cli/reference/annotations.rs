@@ -6,9 +6,11 @@ use holdfast_bridge::translate::{annotations, duration};
 
 use super::{assert_page, code, table};
 
-struct Annotation {
-    name: &'static str,
-    objects: &'static str,
+pub struct Annotation {
+    pub name: &'static str,
+    /// Values other than the default, as `export` prints them. The test of the views generates objects from them.
+    pub examples: &'static [&'static str],
+    pub objects: &'static str,
     text: &'static str,
     default: &'static str,
     /// What applies if the value is invalid.
@@ -19,9 +21,10 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-const ALL: [Annotation; 21] = [
+pub const ALL: [Annotation; 21] = [
     Annotation {
         name: annotations::POOLS,
+        examples: &["pods", "pods,six"],
         objects: "Pod template, Pod, Namespace",
         text: "IPPools to allocate from, comma-separated, in order of preference. \
                The value of a template or Pod overrides that of its Namespace, even if it is empty.",
@@ -30,6 +33,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::FIXED,
+        examples: &["10.0.1.40,10.0.1.41"],
         objects: "Pod template; with `holdfast-ipam` also a Pod outside a StatefulSet",
         text: "Specific IPs, comma-separated. In a StatefulSet, the n-th IP of each family goes to the n-th ordinal. \
                It has no effect unless a pool is named.",
@@ -38,6 +42,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::HEADROOM,
+        examples: &["3"],
         objects: "StatefulSet",
         text: "How many IPs to keep free after the block, for scaling up.",
         default: "`0`",
@@ -45,6 +50,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::CONTIGUOUS,
+        examples: &["required"],
         objects: "StatefulSet",
         text: "`required` waits for a contiguous block. `preferred` falls back to scattered IPs.",
         default: "`preferred`",
@@ -52,6 +58,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::WHEN_SCALED,
+        examples: &["release", "1h"],
         objects: "StatefulSet",
         text: "What happens to the IPs of removed ordinals on a scale-down: `retain`, `release`, \
                or a duration after which they are released.",
@@ -60,6 +67,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::WHEN_DELETED,
+        examples: &["7d"],
         objects: "StatefulSet",
         text: "What happens to the IPs when the StatefulSet is deleted: `release`, \
                or a duration after which they are released.",
@@ -68,6 +76,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::COOL_DOWN,
+        examples: &["90s", "7d"],
         objects: POOLS,
         text: "A duration during which a released IP goes to another owner only if no other IP is free. \
                The IP that was released first is reused first.",
@@ -76,6 +85,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::STRICT,
+        examples: &["true"],
         objects: POOLS,
         text: "With `true`, other owners wait for the cool-down to end even if no other IP is free.",
         default: "`false`",
@@ -83,6 +93,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::EXCLUDE,
+        examples: &["10.0.1.12,10.0.2.2-10.0.2.9,fd00::2-fd00::9", "10.0.1.0-10.0.3.20"],
         objects: POOLS,
         text: "IPs that the pool does not allocate: up to 1,024 addresses, CIDRs and `FIRST-LAST` ranges, comma-separated.",
         default: "none",
@@ -90,6 +101,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::NAMESPACES,
+        examples: &["!closed", "team notin (a,b),tier!=web"],
         objects: "IPPool",
         text: "A label selector, as for `kubectl get -l`, of the Namespaces that may allocate from the pool.",
         default: "all Namespaces",
@@ -97,6 +109,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::QUOTA,
+        examples: &["0", "4"],
         objects: "IPPool",
         text: "How many of the pool's IPs each Namespace may hold.",
         default: "unlimited",
@@ -104,6 +117,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::IMPORT,
+        examples: &["true"],
         objects: "IPPool",
         text: "With `true`, a free IP of the pool that a running Pod shows is allocated to that Pod. \
                [`holdfast import`](../multus.md#moving-from-whereabouts) sets it.",
@@ -112,6 +126,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::DELETE_IN_USE,
+        examples: &["true"],
         objects: POOLS,
         text: "With `true`, the [admission policy](../multi-tenancy.md) allows deleting the pool while it is in use.",
         default: "not set",
@@ -119,6 +134,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::ALLOWED_POOLS,
+        examples: &["pods"],
         objects: "Namespace",
         text: "The pools that its StatefulSets and Pods may request, comma-separated. \
                An [admission policy](../multi-tenancy.md) enforces it.",
@@ -127,6 +143,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::STATIC_NODE,
+        examples: &["n0"],
         objects: "Egress without an ExternalIPPool",
         text: "With the [egress gateway](../egress-gateway.md), the only Node that may host the static IP.",
         default: "any Node that has the IP",
@@ -134,6 +151,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::DESTINATIONS,
+        examples: &["192.0.2.0/24,2001:db8::/32"],
         objects: "Egress",
         text: "With the [egress gateway](egress-gateway.md#destinations), the CIDRs to which the Egress applies, \
                comma-separated.",
@@ -142,6 +160,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::EXCLUDED_DESTINATIONS,
+        examples: &["192.0.2.128/28"],
         objects: "Egress",
         text: "The CIDRs to which it does not apply, comma-separated.",
         default: "none",
@@ -149,6 +168,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::BALANCE,
+        examples: &["spread", "zone"],
         objects: "Egress",
         text: "[Which of its IPs](egress-gateway.md#several-ips) a Pod uses: `first`, `spread` or `zone`.",
         default: "`first`",
@@ -156,6 +176,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::SOURCE_PORTS,
+        examples: &["keep"],
         objects: "Egress",
         text: "With `keep`, its Pods keep their [source ports](egress-gateway.md#source-ports), as IKE needs.",
         default: "`block`",
@@ -163,6 +184,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::ROUTER_ID,
+        examples: &["10.0.0.1"],
         objects: "Node",
         text: "The router ID of the Node's BGP speaker, as an IPv4 address.",
         default: "the Node's IPv4 address, or else a hash of its name",
@@ -170,6 +192,7 @@ const ALL: [Annotation; 21] = [
     },
     Annotation {
         name: annotations::CAPACITY,
+        examples: &["1"],
         objects: "Node",
         text: "How many egress IPs the Node may host.",
         default: "the [`default-capacity` setting](options.md#settings)",

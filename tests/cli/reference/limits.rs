@@ -5,7 +5,7 @@ use holdfast_bridge::translate::{annotations, duration};
 use holdfast_bridge::{crds, manifests, status};
 use holdfast_server::grpc::LEASE_MAX;
 use holdfast_statemachine::attachment::AttachmentRow;
-use holdfast_statemachine::command::{CAPACITY_MAX, ReserveSpec};
+use holdfast_statemachine::command::{CAPACITY_MAX, Extended, ReserveSpec};
 use holdfast_statemachine::row::Settings;
 
 use super::{assert_page, code, read, table};
@@ -44,7 +44,8 @@ fn the_page_is_current() {
         ("Attachments (Pod interfaces) on one Node", grouped(AttachmentRow::PER_NODE_MAX)),
     ]);
     let pools = limits([
-        ("`ipRanges` of a pool", grouped(crds::RANGES_MAX)),
+        ("`ipRanges` of a pool; Antrea's CRDs have no limit", grouped(crds::RANGES_MAX)),
+        ("Items in `holdfast.dev/exclude`", grouped(Extended::EXCLUDE_MAX)),
         ("VLAN ID of a pool", private("statemachine/src/pool_spec.rs", "MAX_VLAN")),
         ("Usable IPs of one range in `antrea` mode", private("statemachine/src/pool_spec.rs", "ANTREA_RANGE_MAX")),
         ("Bytes in `holdfast.dev/namespaces`", grouped(annotations::SELECTOR_MAX)),

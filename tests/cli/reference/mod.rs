@@ -2,7 +2,7 @@
 //!
 //! A page's prose is in the `*.md.in` template beside its module. `cargo xtask generate` writes the pages.
 
-mod annotations;
+pub mod annotations;
 mod cli;
 mod conditions;
 mod flags;
