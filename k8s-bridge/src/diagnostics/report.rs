@@ -56,6 +56,8 @@ pub struct State {
     pub contested: BTreeMap<Key, String>,
     /// The objects that cannot be read or that the ledger refuses, and why.
     pub refused: BTreeMap<Key, String>,
+    /// How many IPs are used by several running Pods.
+    pub duplicate_addresses: usize,
     /// The watch of each kind that is followed.
     pub watches: BTreeMap<Kind, Watch>,
     /// Why there are no Reservations, if so. The bridge works without them.

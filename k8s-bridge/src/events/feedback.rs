@@ -20,6 +20,8 @@ pub struct Feedback {
     pub report: Arc<Report>,
     /// The objects whose current spec is not in effect, and since when. Their conditions say so.
     refusals: Mutex<BTreeMap<Key, (Refusal, Timestamp)>>,
+    /// The IPPools of which two Pods use one IP, each with a message.
+    duplicates: Mutex<BTreeMap<Key, String>>,
     /// Addresses that Antrea's agents do not know.
     pub unlisted: Unlisted,
 }
@@ -27,7 +29,13 @@ pub struct Feedback {
 impl Feedback {
     /// No object is refused yet.
     pub fn new(recorder: Recorder, report: Arc<Report>) -> Feedback {
-        Feedback { recorder, report, refusals: Mutex::default(), unlisted: Unlisted::default() }
+        Feedback {
+            recorder,
+            report,
+            refusals: Mutex::default(),
+            duplicates: Mutex::default(),
+            unlisted: Unlisted::default(),
+        }
     }
 
     /// Why an object is refused, if it is.
@@ -60,6 +68,18 @@ impl Feedback {
             self.report.change(|state| state.refused.remove(key));
         }
         is_new
+    }
+
+    pub fn duplicate(&self, pool: &Key) -> Option<String> {
+        self.duplicates.lock().unwrap_or_else(PoisonError::into_inner).get(pool).cloned()
+    }
+
+    /// Returns the pools whose message has changed.
+    pub fn set_duplicates(&self, now: BTreeMap<Key, String>) -> Vec<Key> {
+        let mut all = self.duplicates.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = all.keys().chain(now.keys()).filter(|pool| all.get(pool) != now.get(pool)).cloned().collect();
+        *all = now;
+        changed
     }
 
     /// Forgets an object that is gone.

@@ -8,9 +8,11 @@
 //! - `unlisted`: in mode `antrea`, reserved addresses that an IPPool's status does not list yet.
 //! - `feedback`: the handle through which reconcilers report to Events, conditions and `holdfast status`.
 //! - `reminders`: emits an Event again while its cause lasts.
+//! - `duplicates`: running Pods that show the same IP.
 //! - `node_problems`: Node problems that agents report.
 //! - `from_changes`: turns ledger changes into Events.
 
+pub(crate) mod duplicates;
 mod event;
 pub(crate) mod feedback;
 mod from_changes;

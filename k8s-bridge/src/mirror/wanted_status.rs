@@ -16,7 +16,7 @@ use crate::objects::{Kind, Object};
 use crate::status::{
     IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, addresses_were_chosen, compare,
     cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
-    realised_status, refuse, steered,
+    put_duplicate, realised_status, refuse, steered,
 };
 use crate::watch::Live;
 
@@ -49,7 +49,10 @@ pub fn wanted_status<L: Ledger>(
     now: &str,
 ) -> Option<WantedStatus> {
     let from_rows = match key.kind {
-        Kind::IpPool => ip_pool(ledger, key, live),
+        Kind::IpPool => ip_pool(ledger, key, live).map(|mut wanted| {
+            feedback.duplicate(key).into_iter().for_each(|message| put_duplicate(&mut wanted.status, message, now));
+            wanted
+        }),
         Kind::ExternalIpPool => external_ip_pool(ledger, key, live),
         Kind::Egress => match gateway {
             None => egress(ledger, key, live, None),

@@ -16,6 +16,7 @@ use super::lane_session::{FirstList, LaneSession, all_complete};
 use super::options::Options;
 use crate::antrea::Antrea;
 use crate::diagnostics::report::Report;
+use crate::events::duplicates::DuplicateMonitor;
 use crate::events::feedback::Feedback;
 use crate::events::reminders::Reminders;
 use crate::events::{self, Recorder};
@@ -53,9 +54,13 @@ impl<L: Ledger> LeaderSession<L> {
         pods: &PodView,
     ) -> Ended {
         let (recorder, events) = Recorder::new(report.clone());
+        let reader = ledger.clone();
+        let objects = Objects::new(client).with_reservations(move |id| {
+            reader.read(|it| it.tables().reservations().get(id).is_some_and(|row| row.spec.is_some()))
+        });
         let session = LeaderSession {
             ledger,
-            objects: Arc::new(Objects::new(client)),
+            objects: Arc::new(objects),
             queues: Arc::default(),
             feedback: Arc::new(Feedback::new(recorder, report.clone())),
         };
@@ -74,6 +79,7 @@ impl<L: Ledger> LeaderSession<L> {
         tasks.spawn(events::write(events, session.objects.clone(), report.clone()));
         tasks.spawn(session.feed().with_gateway(options.gateway.clone()).run());
         tasks.spawn(session.services().run());
+        tasks.spawn(session.duplicate_monitor().run());
         LeaderSession::prove(&mut tasks, &reconciler);
         let source = options.gateway.clone().map(Source::new);
         let (findings, sightings) = source.as_ref().map(|source| session.serve_gateway(&mut tasks, source)).unzip();
@@ -159,6 +165,11 @@ impl<L: Ledger> LeaderSession<L> {
                 reservations.run().await;
             }
         }
+    }
+
+    fn duplicate_monitor(&self) -> DuplicateMonitor<L> {
+        let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
+        DuplicateMonitor { ledger: self.ledger.clone(), objects, queues, feedback }
     }
 
     fn services(&self) -> Services<L> {

@@ -75,6 +75,12 @@ pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64
     );
 }
 
+/// Puts the condition `AddressesUnique` into the status of an IPPool of which two Pods use one IP.
+pub fn put_duplicate(status: &mut Value, message: String, now: &str) {
+    let refusal = Refusal { reason: ConditionReason::DUPLICATE_ADDRESS, message, generation: None };
+    put_condition(status, ConditionType::AddressesUnique, &refusal, now);
+}
+
 /// Puts the condition `AppliedToAll` into the status of an Egress that loses Pods to these older ones. While they are
 /// not known, the condition stays as it is there.
 pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Value, now: &str) {

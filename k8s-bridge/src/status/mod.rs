@@ -36,13 +36,14 @@ mod tests;
 
 pub use awaited::{Awaited, awaited};
 pub use completion::{
-    Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, loses_pods, refuse, spec_is_not_written,
+    Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, loses_pods, put_duplicate, refuse,
+    spec_is_not_written,
 };
 pub use egress::{egress_spec, egress_status};
 pub use egress_addresses::{
     SpecDiff, addresses_were_chosen, chosen_address_was_removed, compare, drop_replaced_choices,
 };
-pub use export::{Exported, List, Metadata, Whole, list};
+pub use export::{Exported, List, Metadata, Whole, egress_annotations, list, pool_annotations};
 pub use listed_address::{ListedAddress, ListedPod, listed_items};
 pub use pool::{
     external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed, pool_entries,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_statemachine::Name;
 use tokio::time::Instant;
 
+use super::address_index::AddressIndex;
 use super::live::Live;
 use crate::objects::key::Key;
 use crate::objects::{Kind, Namespace, Object};
@@ -30,6 +31,7 @@ struct Seen {
     /// When each static Pod was first found missing, until it is shown again or the ledger knows of its end.
     missing: BTreeMap<Key, Instant>,
     networks: NetworkList,
+    addresses: AddressIndex,
 }
 
 /// What is known of the networks.
@@ -63,6 +65,15 @@ struct Former {
 }
 
 impl Seen {
+    /// Puts or removes an object, and returns its previous version.
+    fn replace(&mut self, key: &Key, live: Option<Arc<Live>>) -> Option<Arc<Live>> {
+        self.addresses.update(key, self.live.get(key).map(Arc::as_ref), live.as_deref());
+        match live {
+            Some(live) => self.live.insert(key.clone(), live),
+            None => self.live.remove(key),
+        }
+    }
+
     /// Keeps what matters of the latest version that was seen of a Pod, which may not be its last. A Pod without a Node
     /// may have got one since, so nothing is known of it.
     fn keep_latest(&mut self, key: &Key, latest: &Live) {
@@ -146,6 +157,16 @@ impl Cache {
         })
     }
 
+    /// Each address that several Pods show, once for each of them.
+    pub fn list_shared_addresses(&self) -> Vec<(IpAddr, Key, Arc<Live>)> {
+        self.read(|seen| {
+            let list_pods = |address| {
+                seen.addresses.list_pods(address).map(move |key| (address, key.clone(), seen.live[key].clone()))
+            };
+            seen.addresses.list_shared().flat_map(list_pods).collect()
+        })
+    }
+
     /// All objects of a kind, in the order of their keys.
     pub fn all(&self, kind: Kind) -> Vec<(Key, Arc<Live>)> {
         self.read(|seen| Self::range(seen, kind, "").map(|(key, live)| (key.clone(), live.clone())).collect())
@@ -203,14 +224,14 @@ impl Cache {
             if let Some(other) = seen.live.get(&key).filter(|before| before.uid != live.uid).cloned() {
                 seen.keep_latest(&key, &other);
             }
-            seen.live.insert(key, live)
+            seen.replace(&key, Some(live))
         })
     }
 
     /// Notes a deletion that was seen. `last` is the last version of the object.
     pub fn delete(&self, key: Key, last: &Live) {
         self.write(|seen| {
-            seen.live.remove(&key);
+            seen.replace(&key, None);
             seen.keep_last(&key, last);
             // The ledger holds nothing for a Namespace or a network, so it would never answer.
             if key.object().is_some() {
@@ -223,7 +244,7 @@ impl Cache {
     pub(super) fn forget(&self, keys: &[Key]) {
         self.write(|seen| {
             for key in keys {
-                if let Some(latest) = seen.live.remove(key) {
+                if let Some(latest) = seen.replace(key, None) {
                     seen.keep_latest(key, &latest);
                 }
             }

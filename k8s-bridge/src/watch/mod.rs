@@ -8,6 +8,7 @@
 //! | `live` | the cached form of one object |
 //! | `watched` | the watched kinds and their deserialization |
 //! | `cache` | the latest observed version of every object |
+//! | `address_index` | the Pods by the addresses that they show |
 //! | `queue` | a deduplicating, delaying work queue |
 //! | `lane_queues` | one such queue for each lane |
 //! | `work_queues` | the queues for reconciling, status writes and Reservations |
@@ -18,6 +19,7 @@
 //! | `informer` | lists and watches one kind |
 //! | `networks` | watches `NetworkAttachmentDefinitions`, which a cluster may not have |
 
+mod address_index;
 mod cache;
 mod expiries;
 mod informer;

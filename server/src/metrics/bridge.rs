@@ -23,6 +23,7 @@ pub fn add_state(scrape: &mut Scrape, bridge: &State) {
     scrape.gauge("bridge_failing", bridge.failures.total() as f64);
     scrape.gauge("bridge_refused", bridge.refused.len() as f64);
     scrape.gauge("bridge_contested", bridge.contested.len() as f64);
+    scrape.gauge("bridge_duplicate_addresses", bridge.duplicate_addresses as f64);
     scrape.counter("bridge_status_writes_total", bridge.status_writes);
     scrape.counter("bridge_status_bytes_total", bridge.status_bytes);
     scrape.counter("bridge_spec_writes_total", bridge.spec_writes);

@@ -501,6 +501,8 @@
       panel: Reverted changes
     - name: bridge_contested
       help: Objects that another client keeps overwriting
+    - name: bridge_duplicate_addresses
+      help: IPs that several running Pods show
     - name: bridge_events_total
       help: Kubernetes Events emitted
     - name: bridge_events_dropped_total
@@ -543,6 +545,14 @@
         Find the objects and the client in `kubectl holdfast status`, and stop that client from writing those fields.
       shown_by:
         holdfast_bridge_contested: [0, 1]
+    - name: HoldfastDuplicatePodIP
+      severity: critical
+      expr: max by (namespace) (holdfast_bridge_duplicate_addresses) > 0
+      for: 1m
+      summary: "{{ $value }} IP(s) are used by several running Pods."
+      remedy: Find the Pods by their DuplicateAddress Events, and delete all but one.
+      shown_by:
+        holdfast_bridge_duplicate_addresses: [0, 1]
 
 - title: CNI IPAM
   source: agent

@@ -35,6 +35,8 @@ pub enum ConditionType {
     TrafficPasses,
     /// Present only while another BGP daemon keeps a speaker from its session.
     SessionsAllowed,
+    /// Present only while two running Pods use one IP of an IPPool.
+    AddressesUnique,
 }
 
 impl fmt::Display for ConditionType {
@@ -124,6 +126,8 @@ reasons! {
     FILTERED = "Filtered";
     /// Connections leave, and get no answer.
     UNANSWERED = "Unanswered";
+    /// Two running Pods use one IP.
+    DUPLICATE_ADDRESS = "DuplicateAddress";
 }
 
 impl From<&Waiting> for ConditionReason {

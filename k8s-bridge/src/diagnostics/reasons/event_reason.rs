@@ -30,6 +30,8 @@ pub enum EventReason {
     CapacityClamped,
     /// Another client keeps overwriting fields that Holdfast owns.
     Contested,
+    /// Two running Pods use one IP.
+    DuplicateAddress,
     /// A CIDR has host bits set.
     HostBitsSet,
     /// A pool's pending ranges are now in effect.

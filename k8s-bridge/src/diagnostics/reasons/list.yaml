@@ -30,6 +30,12 @@ conditions:
     status: "False"
     reason: Free
     meaning: The pool has free IPs.
+  - condition: AddressesUnique
+    object: IPPool
+    status: "False"
+    reason: DuplicateAddress
+    meaning: Two running Pods use one IP of the pool. The message names them.
+    remedy: See [HoldfastDuplicatePodIP](../operations/runbooks.md#holdfastduplicatepodip).
   - condition: IPAllocated
     object: Egress
     status: "True"
@@ -460,6 +466,11 @@ events:
     object: Pod
     meaning: The Pod runs with IPs other than its reserved ones.
     remedy: Check that the network's IPAM uses the pool, then delete the Pod.
+  - reason: DuplicateAddress
+    type: Warning
+    object: Pod
+    meaning: Another running Pod shows the same IP, whichever IPAM gave it.
+    remedy: See [HoldfastDuplicatePodIP](../operations/runbooks.md#holdfastduplicatepodip).
   - reason: AddressShared
     type: Warning
     object: Egress

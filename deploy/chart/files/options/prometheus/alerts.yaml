@@ -217,6 +217,14 @@ spec:
           annotations:
             summary: "Another client keeps overwriting {{ $value }} object(s) that Holdfast manages."
             description: "Find the objects and the client in `kubectl holdfast status`, and stop that client from writing those fields."
+        - alert: HoldfastDuplicatePodIP
+          expr: max by (namespace) (holdfast_bridge_duplicate_addresses) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $value }} IP(s) are used by several running Pods."
+            description: "Find the Pods by their DuplicateAddress Events, and delete all but one."
         - alert: HoldfastAgentDown
           expr: up{job="holdfast-agent"} == 0
           for: 5m

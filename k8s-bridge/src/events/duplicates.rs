@@ -1,0 +1,112 @@
+//! Reports running Pods that show the same IP, whichever IPAM gave it to them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_statemachine::{Name, PoolId, PoolKind};
+use jiff::Timestamp;
+
+use super::feedback::Feedback;
+use super::{Event, last_due};
+use crate::diagnostics::reasons::EventReason;
+use crate::ledger::Ledger;
+use crate::ledger::term_ledger::TermLedger;
+use crate::objects::key::Key;
+use crate::objects::network::main_plugin;
+use crate::objects::{Kind, Object};
+use crate::watch::{Live, Objects, WorkQueues};
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// The end of a Pod may show a moment after the start of the next one with its IP.
+const GRACE: Duration = Duration::from_secs(5);
+/// The most Pods of one IP that get an Event.
+const PODS_MAX: usize = 8;
+
+/// Where an IP must be unique.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Pool(Name),
+    /// A network outside the pools, or one Node's part of it. `None` is the default network.
+    Network(Option<Name>, Option<Name>),
+}
+
+/// An IP, and its Pods with their UIDs.
+type Duplicate = (IpAddr, Scope, Vec<(Key, Name)>);
+
+pub struct DuplicateMonitor<L> {
+    pub ledger: TermLedger<L>,
+    pub objects: Arc<Objects>,
+    pub queues: Arc<WorkQueues>,
+    pub feedback: Arc<Feedback>,
+}
+
+impl<L: Ledger> DuplicateMonitor<L> {
+    pub async fn run(self) {
+        let (mut since, mut last_scan) = (BTreeMap::<Duplicate, Timestamp>::new(), Timestamp::now());
+        loop {
+            tokio::time::sleep(SCAN_INTERVAL).await;
+            let now = Timestamp::now();
+            let with_time = |it: Duplicate| {
+                let due = since.get(&it).copied().unwrap_or(now + GRACE);
+                (it, due)
+            };
+            since = self.find_duplicates().map(with_time).collect();
+            let (mut by_pool, mut count) = (BTreeMap::new(), 0);
+            for ((address, scope, pods), since) in since.iter().filter(|(_, since)| **since <= now) {
+                let note = format!("{} and {} both use {address}: delete one of them", pods[0].0, pods[1].0);
+                let reminder = last_due(*since, now);
+                for (key, uid) in pods.iter().filter(|_| reminder.unwrap_or(*since) > last_scan) {
+                    let event = Event::new(key.clone(), uid.clone(), EventReason::DuplicateAddress, note.clone());
+                    self.feedback.recorder.record(event.again(reminder));
+                }
+                if let Scope::Pool(name) = scope {
+                    by_pool.entry(Key::cluster(Kind::IpPool, name.clone())).or_insert(note);
+                }
+                count += 1;
+            }
+            self.feedback.report.change(|state| state.duplicate_addresses = count);
+            self.feedback.set_duplicates(by_pool).iter().for_each(|pool| self.queues.mirror_if_written(pool));
+            last_scan = now;
+        }
+    }
+
+    fn find_duplicates(&self) -> impl Iterator<Item = Duplicate> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (address, key, live) in self.objects.cache.list_shared_addresses() {
+            let pods = self.find_scope(address, &live).map(|scope| groups.entry((address, scope)).or_default());
+            pods.filter(|it| it.len() < PODS_MAX).into_iter().for_each(|it| it.push((key.clone(), live.uid.clone())));
+        }
+        groups.into_iter().filter(|(_, pods)| pods.len() > 1).map(|((address, scope), pods)| (address, scope, pods))
+    }
+
+    /// `None` for a Pod whose Node is fenced, and so powered off.
+    fn find_scope(&self, address: IpAddr, live: &Live) -> Option<Scope> {
+        let Ok(Object::Pod(pod)) = &live.object else { return None };
+        let node = pod.spec.node_name.as_ref()?;
+        let (is_fenced, pool) = self.ledger.read(|ledger| {
+            (ledger.tables().nodes().get(node).is_some_and(|row| row.fenced), ledger.pool_with(address).cloned())
+        });
+        match pool {
+            _ if is_fenced => None,
+            Some(PoolId { kind: PoolKind::IpPool, name }) => Some(Scope::Pool(name)),
+            _ => {
+                let network = pod.shown_addresses().into_iter().find(|it| it.address == address)?.network;
+                let is_local = network.as_ref().is_some_and(|it| self.spans_nodes(it) != Some(true));
+                Some(Scope::Network(network, is_local.then(|| node.clone())))
+            }
+        }
+    }
+
+    /// host-local gives out the same range on each Node, as for a bridge without an uplink.
+    fn spans_nodes(&self, network: &str) -> Option<bool> {
+        let (namespace, name) = network.split_once('/')?;
+        let live =
+            self.objects.cache.get(&Key { kind: Kind::Network, namespace: namespace.into(), name: name.into() })?;
+        let Ok(Object::Network(network)) = &live.object else { return None };
+        let mut config = network.config().ok()?;
+        let plugin = main_plugin(&mut config)?;
+        Some(plugin["ipam"]["type"] != "host-local" || !(plugin["type"] == "bridge" || plugin["type"] == "ptp"))
+    }
+}

@@ -1,0 +1,50 @@
+//! Indexes the Pods by the addresses that they show.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::live::Live;
+use crate::objects::Object;
+use crate::objects::key::Key;
+use crate::translate;
+
+/// The most addresses of one Pod. Its author can write any number into its annotation.
+const PER_POD_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct AddressIndex {
+    pods: BTreeSet<(IpAddr, Key)>,
+    /// The addresses that several Pods show.
+    shared: BTreeSet<IpAddr>,
+}
+
+impl AddressIndex {
+    pub fn update(&mut self, key: &Key, before: Option<&Live>, now: Option<&Live>) {
+        let [before, now] = [before, now].map(list_used);
+        for &address in before.symmetric_difference(&now) {
+            let entry = (address, key.clone());
+            _ = if now.contains(&address) { self.pods.insert(entry) } else { self.pods.remove(&entry) };
+            let is_shared = self.list_pods(address).nth(1).is_some();
+            _ = if is_shared { self.shared.insert(address) } else { self.shared.remove(&address) };
+        }
+    }
+
+    pub fn list_shared(&self) -> impl Iterator<Item = IpAddr> {
+        self.shared.iter().copied()
+    }
+
+    pub fn list_pods(&self, address: IpAddr) -> impl Iterator<Item = &Key> {
+        let from = self.pods.range((address, Key::pod(&"".into(), &"".into()))..);
+        from.take_while(move |(it, _)| *it == address).map(|(_, key)| key)
+    }
+}
+
+/// A Pod goes on showing the addresses of a sandbox that has ended.
+fn list_used(live: Option<&Live>) -> BTreeSet<IpAddr> {
+    match live.map(|it| &it.object) {
+        Some(Ok(Object::Pod(pod))) if !translate::pod_is_gone(pod) && !pod.status.needs_sandbox => {
+            pod.shown_addresses().into_iter().take(PER_POD_MAX).map(|it| it.address).collect()
+        }
+        _ => BTreeSet::new(),
+    }
+}
