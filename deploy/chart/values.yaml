@@ -58,8 +58,10 @@ agent:
   # Options of `holdfast agent` as environment variables, such as HOLDFAST_UNKNOWN_PODS: drop
   options: {}
   # CNI network configurations (*.conflist) by file name, as strings or objects, for the ConfigMap holdfast-networks.
-  # If empty, the agents wait until you create that ConfigMap.
+  # If empty, the agents wait until you create that ConfigMap, unless manageNetworks is set.
   networks: {}
+  # Create that ConfigMap even if it is empty. The agents then install only the plugins, as for Multus networks.
+  manageNetworks: false
   # The container runtime's CNI plugin and configuration directories on the Nodes
   cniBinDir: /opt/cni/bin
   cniConfDir: /etc/cni/net.d

@@ -87,7 +87,7 @@ A test checks that Helm and kustomize render the same objects.
   {{- end }}
 {{- end }}
 
-{{- if and $values.agent.enabled $values.agent.networks }}
+{{- if and $values.agent.enabled (or $values.agent.networks $values.agent.manageNetworks) }}
   {{- $data := dict }}
   {{- range $name, $network := $values.agent.networks }}
     {{- $_ := set $data $name (ternary $network (toPrettyJson $network) (kindIs "string" $network)) }}

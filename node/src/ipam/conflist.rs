@@ -12,6 +12,7 @@ const VERSIONS: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0
 #[derive(Debug)]
 pub struct Conflist {
     pub content: Vec<u8>,
+    pub json: Value,
     /// The versions that a runtime may select, each with its field. One that predates `cniVersions` takes `cniVersion`.
     pub versions: Vec<(&'static str, String)>,
     plugins: Vec<Value>,
@@ -56,7 +57,18 @@ impl Conflist {
         for (index, plugin) in plugins.iter().enumerate() {
             check_plugin(&format!("plugins[{index}]"), plugin)?;
         }
-        Ok(Conflist { versions: versions(&list)?, content, plugins })
+        Ok(Conflist { versions: versions(&list)?, content, json: list, plugins })
+    }
+
+    /// The file with further plugins at its end. One of a type that it has already is left out.
+    pub fn append_plugins(&self, mut further: Vec<Value>) -> Vec<u8> {
+        further.retain(|it| self.plugins.iter().all(|own| own["type"] != it["type"]));
+        if further.is_empty() {
+            return self.content.clone();
+        }
+        let mut json = self.json.clone();
+        json["plugins"] = [&self.plugins[..], &further].concat().into();
+        format!("{json:#}\n").into_bytes()
     }
 
     /// The plugins that the runtime executes, and the IPAM plugins that those delegate to.

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use holdfast_cni::Ipam;
+use serde_json::Value;
 
 use super::conflist::Conflist;
 use crate::files::{self, at};
@@ -86,15 +87,65 @@ impl Installation {
         ending_in(folder, ".conflist")?.into_iter().map(named).collect()
     }
 
-    /// Makes our networks on the Node equal to these.
+    /// A copy of a network as the agent last installed it, which tells its plugins from those of other programs.
+    fn source_of(&self, name: &str) -> PathBuf {
+        self.conf_dir.join(format!(".{name}.holdfast-source"))
+    }
+
+    /// An installed network without the plugins that other programs have chained into it, and those plugins.
+    fn read_installed(&self, name: &str) -> (Value, Vec<Value>) {
+        let (mut installed, source) = (read_json(&self.path_of(name)), read_json(&self.source_of(name)));
+        let Some((plugins, own)) =
+            installed.get_mut("plugins").and_then(Value::as_array_mut).zip(source["plugins"].as_array())
+        else {
+            return (installed, Vec::new());
+        };
+        let mut own = own.iter().peekable();
+        let chained = plugins.extract_if(.., |it| own.next_if(|own| own["type"] == it["type"]).is_none()).collect();
+        (installed, chained)
+    }
+
+    pub(super) fn is_installed(&self, name: &str, network: &Conflist) -> bool {
+        self.read_installed(name).0 == network.json
+    }
+
+    /// Makes our networks on the Node equal to these, apart from chained plugins, such as that of a service mesh.
     pub(super) fn put_networks(&self, wanted: &BTreeMap<String, Conflist>) -> io::Result<()> {
         fs::create_dir_all(&self.conf_dir).map_err(at(&self.conf_dir))?;
         for (name, network) in wanted {
-            files::put(&self.path_of(name), &network.content, 0o644)?;
+            let (installed, chained) = self.read_installed(name);
+            if installed != network.json {
+                files::put(&self.path_of(name), &network.append_plugins(chained), 0o644)?;
+            }
+            files::put(&self.source_of(name), &network.content, 0o644)?;
         }
-        let installed = ending_in(&self.conf_dir, OURS)?;
-        installed.iter().filter(|(name, _)| !wanted.contains_key(name)).try_for_each(|(_, file)| files::remove(file))
+        for (name, file) in ending_in(&self.conf_dir, OURS)?.iter().filter(|(name, _)| !wanted.contains_key(name)) {
+            files::remove(&self.source_of(name))?;
+            files::remove(file)?;
+        }
+        Ok(())
     }
+
+    /// Another program's network that needs our plugins or our networks.
+    pub(super) fn find_dependent_network(&self) -> Option<PathBuf> {
+        let names_ours = |text: String| PLUGINS.iter().chain([&OURS]).any(|name| text.contains(&format!("{name}\"")));
+        let mut foreign = foreign_networks(&self.conf_dir).into_iter().map(|(_, path)| path);
+        foreign.find(|path| fs::read_to_string(path).is_ok_and(names_ours))
+    }
+}
+
+/// Null for a file that is missing or malformed.
+pub(super) fn read_json(path: &Path) -> Value {
+    fs::read(path).ok().and_then(|content| serde_json::from_slice(&content).ok()).unwrap_or_default()
+}
+
+/// The files that a runtime loads and that the agent has not installed, in the runtime's order.
+pub(super) fn foreign_networks(conf_dir: &Path) -> Vec<(String, PathBuf)> {
+    let mut files = ending_in(conf_dir, "").unwrap_or_default();
+    let is_network = |name: &str| matches!(name.rsplit_once('.'), Some((_, "conf" | "conflist" | "json")));
+    files.retain(|(name, path)| is_network(name) && !name.ends_with(OURS) && !path.is_dir());
+    files.sort();
+    files
 }
 
 /// The files of a folder whose names have this end, each with the rest of its name.

@@ -155,8 +155,15 @@ impl JournalSync {
         waits
     }
 
-    /// The plugin stays while the runtime may call it for a DEL.
+    /// The plugins stay while the runtime may call them.
     async fn leave(&self) -> Result<(), SyncError> {
+        if let Some(path) = self.installation.find_dependent_network() {
+            return Err(SyncError::Node(vec![format!(
+                "the CNI plugins stay installed while {} needs Holdfast: change that file, or restart this Node's \
+                 Multus Pod if it has generated it",
+                path.display()
+            )]));
+        }
         let left = self.journal.counts().all;
         if left > 0 {
             return Err(Undone::NotYet(format!(

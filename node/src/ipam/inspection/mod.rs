@@ -15,7 +15,7 @@ use holdfast_cni::Ipam;
 use serde_json::Value;
 
 use super::conflist::{Bridge, Conflist};
-use super::install::{Check, Installation, OURS, PLUGINS, ending_in};
+use super::install::{Check, Installation, OURS, PLUGINS, ending_in, foreign_networks, read_json};
 use super::plugins::{Plugins, Support};
 use crate::netlink::network::{Link, Network};
 use crate::netlink::socket::Netlink;
@@ -71,7 +71,7 @@ impl Inspector {
         };
         let (mut problems, mut is_held_back) = (Vec::new(), false);
         for (name, network) in &networks {
-            let is_installed = fs::read(installation.path_of(name)).is_ok_and(|it| it == network.content);
+            let is_installed = installation.is_installed(name, network);
             let mut faults = Vec::new();
             if installation.checks(Check::Plugins) {
                 faults.extend(self.check_plugins(&installation.bin_dir, network, is_installed).await);
@@ -214,13 +214,18 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
     }
     for (name, path) in foreign_networks(conf_dir).into_iter().take_while(|(name, _)| name.as_str() < ours) {
         let text = fs::read_to_string(&path).unwrap_or_default();
-        if text.contains(Ipam::TYPE) || text.contains(ours) {
-            return None;
-        }
         let network: Value = serde_json::from_str(&text).unwrap_or_default();
         let is_multus = |plugin: &&Value| plugin["type"].as_str().is_some_and(|it| it.starts_with("multus"));
-        let path = path.display();
-        let Some(multus) = [&network, &network["plugins"][0]].into_iter().find(is_multus) else {
+        let (multus, path) = ([&network, &network["plugins"][0]].into_iter().find(is_multus), path.display());
+        if text.contains(Ipam::TYPE) || text.contains(ours) {
+            // Thin Multus copies the default network when its Pod starts.
+            let (copy, installed) = (&multus?["delegates"][0], read_json(&conf_dir.join(ours)));
+            let is_copy = copy.is_object() && (copy["name"] == installed["name"] || name.starts_with("00-multus."));
+            let is_stale =
+                is_copy && installed.is_object() && ["name", "plugins"].iter().any(|it| copy[it] != installed[it]);
+            return is_stale.then(|| format!("{path} has an outdated copy of {ours}: restart this Node's Multus Pod"));
+        }
+        let Some(multus) = multus else {
             return Some(format!(
                 "{path} sorts before {ours}, so new Pods get their IPs from that network: give yours a name that \
                  sorts before {name}, or remove that file"
@@ -228,18 +233,10 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
         };
         if !multus["delegates"].is_null() || !multus["clusterNetwork"].is_null() {
             return Some(format!(
-                "{path} makes Multus use another default network than {ours}: name that file in its clusterNetwork"
+                "{path} makes Multus use another default network than {ours}: restart this Node's Multus Pod if it \
+                 has generated that file, or else name {ours} in its clusterNetwork"
             ));
         }
     }
     None
-}
-
-/// The files that a runtime loads and that the agent has not installed, in the runtime's order.
-fn foreign_networks(conf_dir: &Path) -> Vec<(String, PathBuf)> {
-    let mut files = ending_in(conf_dir, "").unwrap_or_default();
-    let is_network = |name: &str| matches!(name.rsplit_once('.'), Some((_, "conf" | "conflist" | "json")));
-    files.retain(|(name, path)| is_network(name) && !name.ends_with(OURS) && !path.is_dir());
-    files.sort();
-    files
 }

@@ -169,6 +169,45 @@ async fn a_file_that_sorts_first_is_reported_unless_it_leads_to_ours() {
 }
 
 #[tokio::test]
+async fn a_chained_plugin_stays_and_a_removed_one_goes() {
+    let mut node = Node::new();
+    let file = node.path("net.d/10-pods.holdfast.conflist");
+    let list_types = || {
+        let plugins = read_json(&file)["plugins"].as_array().cloned().expect("a list");
+        plugins.iter().map(|it| it["type"].as_str().expect("text")).collect::<Vec<_>>().join(" ")
+    };
+    node.expect(&[]).await;
+    let mut chained = read_json(&file);
+    chained["plugins"].as_array_mut().expect("a list").push(serde_json::json!({"type": "mesh"}));
+    fs::write(&file, chained.to_string()).expect("writes");
+    node.expect(&[]).await;
+    assert_eq!(fs::read_to_string(&file).expect("reads"), chained.to_string(), "it is not even rewritten");
+
+    let mut shorter: Value = serde_json::from_str(EXAMPLE).expect("JSON");
+    shorter["plugins"].as_array_mut().expect("a list").truncate(1);
+    node.write("wanted/10-pods.conflist", &shorter.to_string());
+    node.expect(&[]).await;
+    assert_eq!(list_types(), "bridge mesh");
+    node.installation.put_networks(&BTreeMap::new()).expect("removes");
+    assert_eq!(node.path("net.d").read_dir().expect("reads").count(), 0);
+}
+
+#[tokio::test]
+async fn the_copy_of_thin_multus_must_be_current_and_holds_back_an_uninstall() {
+    let mut node = Node::new();
+    node.expect(&[]).await;
+    assert_eq!(node.installation.find_dependent_network(), None);
+    let copy = |node: &Node, network: &str| {
+        node.write("net.d/00-multus.conf", &format!(r#"{{"type": "multus", "delegates": [{network}]}}"#));
+    };
+    copy(&node, EXAMPLE);
+    node.expect(&[]).await;
+    copy(&node, &EXAMPLE.replace(r#""type": "bridge""#, r#""type": "bridge", "mtu": 1400"#));
+    node.expect(&["outdated copy of 10-pods.holdfast.conflist: restart"]).await;
+    assert_eq!(node.installation.find_dependent_network(), Some(node.path("net.d/00-multus.conf")));
+}
+
+#[tokio::test]
 async fn directories_that_the_runtime_does_not_use_are_reported() {
     let mut node = Node::new();
     let sandbox = "netns/cni-0a1b2c3d-0a1b-0a1b-0a1b-0a1b2c3d4e5f";

@@ -174,6 +174,8 @@ fn the_chart_has_agents_for_second_networks_with_their_own_values() {
     let pod = &agents["spec"]["template"]["spec"];
     assert!(pod["nodeSelector"]["disk"].is_null(), "every Node needs an agent");
     assert!(pod["volumes"].as_array().expect("a list").iter().any(|it| it["hostPath"]["path"] == "/cni"), "{pod}");
+    let for_multus = by_helm("other", &["--set=agent.enabled=true,agent.manageNetworks=true"]);
+    assert!(for_multus.contains_key(&("ConfigMap".to_owned(), "holdfast-networks".to_owned())));
 }
 
 #[test]
