@@ -134,10 +134,19 @@ fn table(items: &[v1::Interval], gaps: &[v1::history_coverage::Gap]) -> Table {
     table
 }
 
+/// The time that was asked for, if no record of it can be missing. All times have one format, which sorts as text.
+fn find_covered_time(coverage: &v1::HistoryCoverage) -> Option<&String> {
+    let v1::HistoryCoverage { since, gaps, cuts, at, .. } = coverage;
+    at.as_ref().filter(|at| {
+        *at >= since
+            && cuts.iter().all(|cut| **at > cut.until)
+            && !gaps.iter().any(|gap| (&gap.from..=&gap.to).contains(at))
+    })
+}
+
 /// Says what the answer may lack, apart from the gaps.
 fn remark_on(coverage: &v1::HistoryCoverage, is_empty: bool) {
     let v1::HistoryCoverage { since, trimmed, cuts, at, .. } = coverage;
-    // Both times have one format, which sorts as text.
     if is_empty || at.as_ref().map_or(*trimmed, |at| at < since) {
         output::remark(format_args!("the history begins at {since}"));
     }
@@ -165,11 +174,16 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
     if !answer.items.is_empty() || !gaps.is_empty() {
         output::say(table(&answer.items, gaps))?;
     }
-    if answer.items.is_empty() {
-        output::remark(format_args!("no history found; the oldest retained revision is {}", answer.oldest_revision));
+    let covered = answer.coverage.as_ref().and_then(find_covered_time);
+    match covered {
+        _ if !answer.items.is_empty() => {}
+        Some(at) => output::remark(format_args!("nothing was held or assigned at {at}")),
+        None => {
+            output::remark(format_args!("no history found; the oldest retained revision is {}", answer.oldest_revision))
+        }
     }
     if let Some(coverage) = &answer.coverage {
-        remark_on(coverage, answer.items.is_empty());
+        remark_on(coverage, answer.items.is_empty() && covered.is_none());
     }
     if truncated {
         output::remark("output truncated: raise --limit to see more");

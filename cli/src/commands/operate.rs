@@ -75,7 +75,7 @@ impl From<UnpinArgs> for Action {
 #[derive(Args, Clone, Debug)]
 pub struct RebalanceArgs {
     /// The maximum number of IPs to move, 1 to 256
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=256))]
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=256))]
     max_moves: u32,
     /// Refuse if any Egress IP's assignment changed after this revision
     #[arg(long, value_name = "REVISION")]

@@ -137,6 +137,18 @@ fn table(settings: &v1::Settings) -> Table {
     table
 }
 
+/// Says what a hold means for a rollback, unless it keeps one possible.
+fn warn_of_hold(hold: u32, &v1::RulesStatus { in_force, known, .. }: &v1::RulesStatus) -> Option<String> {
+    if (1..in_force).contains(&hold) {
+        return Some(format!(
+            "warning: the cluster version is already {in_force}, and a hold never lowers it: only a backup leads back to {hold}"
+        ));
+    }
+    let (next, when) = if hold == 0 { (known, "after the rollback window") } else { (known.min(hold), "now") };
+    (next > in_force)
+        .then(|| format!("warning: the cluster version rises from {in_force} to {next} {when}, and cannot be lowered"))
+}
+
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), Failure> {
     #[derive(Serialize)]
@@ -146,7 +158,14 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
     }
     let reading = match verb {
         SettingsVerb::Get { reading } => reading,
-        SettingsVerb::Set(set) => return set.run(arguments).await,
+        SettingsVerb::Set(set) => {
+            if let Some(hold) = set.args.named.rules_hold {
+                // The proposal reports a controller that does not answer.
+                let status = arguments.client().await?.status(v1::StatusRequest {}).await.unwrap_or_default();
+                status.rules.and_then(|rules| warn_of_hold(hold, &rules)).iter().for_each(output::remark);
+            }
+            return set.run(arguments).await;
+        }
     };
     let answer = arguments.client().await?.get_settings(v1::GetSettingsRequest { read: Some(reading.read()) }).await?;
     let (header, settings) = (answer.header.unwrap_or_default(), answer.settings.unwrap_or_default());
@@ -172,6 +191,15 @@ mod tests {
     fn put(flags: &[&str]) -> Result<v1::PutSettings, String> {
         let line = Line::try_parse_from(std::iter::once(&"set").chain(flags));
         line.map(|line| line.args.put()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_hold_that_allows_no_rollback_gets_a_warning() {
+        let warn = |hold, in_force| warn_of_hold(hold, &v1::RulesStatus { in_force, known: 3, held_back: Vec::new() });
+        assert_eq!([warn(2, 2), warn(3, 3), warn(0, 3)], [None, None, None]);
+        for (hold, in_force, text) in [(2, 3, "already 3"), (0, 2, "from 2 to 3 after"), (9, 1, "from 1 to 3 now")] {
+            assert!(warn(hold, in_force).is_some_and(|it| it.contains(text)), "{hold} at {in_force}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod variables;
 
 use std::ffi::OsString;
 
+use clap::error::ContextValue;
 use clap::{ArgMatches, Command};
 
 pub use values::checked;
@@ -36,6 +37,12 @@ pub fn exit(error: &clap::Error) -> ! {
         error.exit();
     }
     // clap would print the arguments that it quotes as they are.
-    remarks(error.render().to_string().trim_end());
+    let mut text = error.render().to_string();
+    for (_, value) in error.context() {
+        if let ContextValue::String(argument) = value {
+            text = text.replace(argument, &argument.replace('\n', "\\n"));
+        }
+    }
+    remarks(text.trim_end());
     std::process::exit(error.exit_code())
 }

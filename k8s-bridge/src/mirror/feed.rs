@@ -15,6 +15,7 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::objects::Kind;
 use crate::objects::key::Key;
+use crate::translate;
 use crate::watch::{Objects, WorkQueues};
 
 /// The most changes that are read at once.
@@ -178,6 +179,15 @@ impl<L: Ledger> Feed<L> {
     }
 
     fn record_entry(&mut self) {
+        // The ledger does not know that a Pod outside a StatefulSet will ask for the same address again.
+        for change in &mut self.entry {
+            if let statemachine::Event::Declined { address, pod, cooling_until, .. } = &mut change.event {
+                let live = self.objects.cache.get(&Key::pod(&pod.namespace, &pod.name));
+                cooling_until.take_if(|_| {
+                    live.is_some_and(|it| it.object.as_ref().is_ok_and(|it| translate::asks_for(it, *address)))
+                });
+            }
+        }
         for event in
             from_changes(&std::mem::take(&mut self.entry), |node| self.gateway.as_ref()?.exclusion_reason(node))
         {

@@ -13,7 +13,7 @@ use crate::ledger::Ledger;
 
 /// Why a write was not sent.
 #[derive(Debug, thiserror::Error)]
-#[error("write not sent: this replica is no longer the leader of term {term}")]
+#[error("write not sent: this replica could not confirm that it leads term {term}")]
 struct NotLeader {
     term: u64,
 }
@@ -101,7 +101,7 @@ mod tests {
             for method in [Method::PUT, Method::PATCH, Method::POST, Method::DELETE] {
                 let refused = send(&client, method).await.expect_err("its term is over");
                 assert!(
-                    refused.ends_with("write not sent: this replica is no longer the leader of term 1"),
+                    refused.ends_with("write not sent: this replica could not confirm that it leads term 1"),
                     "{refused}"
                 );
             }

@@ -226,6 +226,9 @@ fn of_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanat
     let mut addresses: BTreeSet<_> = ledger.addresses_of_pod(namespace, name, &uid).into_iter().collect();
     // A bound Pod holds the addresses of its other interfaces itself.
     addresses.extend(ledger.granted_to_pod(namespace, name, &uid));
+    let mut attachments = addresses.iter().flat_map(|address| ledger.attachments_of(*address));
+    let earlier = attachments.find(|(_, row)| row.pod.uid != uid).map(|(id, _)| id.node.clone());
+    drop(attachments);
     let addresses = views::all_held(ledger, addresses);
     let bound = ledger.bound_to(namespace, name).and_then(|(id, held)| Some((id, *held.keys().next()?)));
     let holds = holds(&addresses);
@@ -234,7 +237,13 @@ fn of_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Explanat
             let row = ledger.tables().reservations().get(&id);
             let wait = row.and_then(|row| views::reservation_wait(ledger, &id, row));
             let wait = wait.map(|wait| format!("; the StatefulSet {}", waits(Some(&wait)))).unwrap_or_default();
-            format!("is bound to ordinal {ordinal} of StatefulSet {id}, and uses {holds}{wait}")
+            let usage = earlier.map_or(format!("uses {holds}"), |node| {
+                format!(
+                    "cannot use {holds} until an earlier Pod's attachment on Node {node} ends; if that Node is dead, \
+                     power it off and run `holdfast node fence {node}`"
+                )
+            });
+            format!("is bound to ordinal {ordinal} of StatefulSet {id}, and {usage}{wait}")
         }
         None => format!("holds {holds}"),
     };

@@ -34,8 +34,14 @@ pub fn declines<'a>(
     declines.into_iter().map(Action::Decline).collect()
 }
 
-/// The refusal with the next step, if a Pod asks for an address that another Pod has.
+/// The refusal with its cause or the next step, if another Pod has the address or the pool's ranges are not in effect.
 pub fn advice(ledger: &Ledger, rejection: &Rejection) -> Option<String> {
+    if let Rejection::PoolExhausted { pool, .. } = rejection {
+        return Some(format!(
+            "{pool} has no free IP, because its ranges are not in effect: {}",
+            ledger.pool_waiting(pool)?
+        ));
+    }
     let Rejection::AddressHeld { address, by: Holder::Pod { .. } } = rejection else { return None };
     let Some((id, _)) = ledger.attachments_of(*address).next() else {
         return Some(format!("{rejection} until that Pod is deleted; if its Node is dead, power it off and fence it"));
