@@ -147,3 +147,13 @@ fn what_is_probably_a_slip_gets_a_warning() {
         assert!(ran.err.contains(warning), "{ran:#?}");
     }
 }
+
+#[test]
+fn a_pool_whose_ranges_are_not_in_effect_is_not_just_exhausted() {
+    let dev = Dev::start(&examples());
+    apply(&dev, &format!("{POOL}---{}", POOL.replace("more", "same")), &[]).expect(0);
+    for more in [&[][..], &["--dry-run"]] {
+        let ran = dev.holdfast(&[&["grant", "vm", "--pool", "same"], more].concat()).expect(1);
+        assert!(format!("{}{}", ran.out, ran.err).contains("its ranges are not in effect"), "{ran:#?}");
+    }
+}

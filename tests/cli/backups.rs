@@ -92,9 +92,9 @@ fn a_slip_in_a_path_deletes_and_moves_nothing() {
         run(command().args(["snapshot", "set-aside", "--data-dir"]).arg(&wrong)).expect(2);
         assert!(files.iter().all(|it| wrong.join(it).exists()));
     }
-    let notes = group.data(0).join("staging/notes");
+    let notes = group.data(0).join("staging/snapshots");
     fs::create_dir(notes.with_file_name("")).and_then(|()| fs::write(&notes, "mine")).expect("writes");
-    assert!(restore(&backup, &group.data(0), "a").expect(2).err.contains("staging/notes") && notes.exists());
+    assert!(restore(&backup, &group.data(0), "a").expect(2).err.contains("staging/snapshots") && notes.exists());
 
     let certs = || {
         run(command()

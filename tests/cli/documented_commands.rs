@@ -7,7 +7,8 @@ use clap::{Command, value_parser};
 use holdfast_test_support::ROOT;
 
 /// Prose names these without the flags that they need.
-const NAMED_ALONE: [&str; 6] = ["apply", "migrate", "recover", "serve", "settings set", "init-volume"];
+const NAMED_ALONE: &str =
+    "agent, apply, certs, history, init-volume, migrate, preflight, recover, serve, settings set, snapshot set-aside";
 
 fn list_files(directory: &Path, files: &mut Vec<PathBuf>) {
     for path in directory.read_dir().expect("a directory").map(|it| it.expect("an entry").path()) {
@@ -37,6 +38,7 @@ fn list_commands(text: &str, is_page: bool) -> Vec<(String, bool)> {
         // In an example of the help, two spaces come before the explanation.
         let command =
             starts.strip_prefix("holdfast ").and_then(|rest| rest.trim_end_matches("\")]").split("   ").next());
+        let command = command.filter(|it| !it.contains('`'));
         found.extend(command.map(|it| (it.to_owned(), false)));
     }
     found
@@ -50,12 +52,16 @@ fn accept_any_value(command: Command) -> Command {
 }
 
 fn check(text: &str, is_in_sentence: bool) -> Result<(), String> {
-    let text =
-        [" | ", ";", " >", " <", " &&", " ||"].iter().fold(text, |text, end| text.split(end).next().unwrap_or(text));
-    let words = shlex::split(text).ok_or("a shell cannot split it")?;
+    let text = [" | ", ";", " >", " <<", " < ", " &&", " ||"]
+        .iter()
+        .fold(text, |text, end| text.split(end).next().unwrap_or(text));
+    let text = text.trim_end();
+    let words = shlex::split(&text.replace("{{ $flag }}", "--kubernetes").replace("{{ ", "{").replace(" }}", "}"))
+        .ok_or("a shell cannot split it")?;
     let is_placeholder = |word: &String| word.contains(|it: char| it.is_ascii_uppercase() || "{$<[…".contains(it));
-    // A usage line, or a message whose subcommand varies.
-    if words.first().is_none_or(is_placeholder) || words.iter().any(|word| word.starts_with('[') || word == "...") {
+    // A usage line, or a text whose subcommand varies.
+    let has_subcommand = words.first().is_some_and(|it| it.starts_with(|it: char| it.is_ascii_lowercase()));
+    if !has_subcommand || words.iter().any(|word| word.starts_with(['[', '<']) || word == "...") {
         return Ok(());
     }
     let command = holdfast_cli::command();
@@ -69,7 +75,7 @@ fn check(text: &str, is_in_sentence: bool) -> Result<(), String> {
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
         // A reader expects to add the object, but not a flag.
         ErrorKind::MissingRequiredArgument => {
-            missing.split(", ").any(|it| !it.contains("--")) || NAMED_ALONE.contains(&text)
+            missing.split(", ").any(|it| !it.contains("--")) || NAMED_ALONE.split(", ").any(|it| it == text)
         }
         ErrorKind::InvalidValue => error.get(ContextKind::InvalidValue).is_some_and(|it| it.to_string().is_empty()),
         _ => false,
@@ -101,7 +107,9 @@ fn every_command_in_a_page_or_a_message_parses() {
 
 #[test]
 fn a_wrong_command_is_found() {
-    for wrong in ["rebalance --max-moves 0", "pool lst", "drain NODE --forse", "member add b", "snapshot set-aside"] {
+    for wrong in
+        ["rebalance --max-moves 0", "pool lst", "drain NODE --forse", "member add b", "certs --secrets NAMESPACE"]
+    {
         assert!(check(wrong, true).is_err(), "{wrong}");
     }
 }

@@ -14,7 +14,8 @@ fn who_had_an_address_at_a_time() {
     assert!(at(from).expect(0).out.contains("first"));
     assert!(at(&from.replace('T', " ").replace('Z', "-00:00")).expect(0).out.contains("first"));
     let begins = format!("the history begins at {}", all["coverage"]["since"].as_str().expect("a time"));
-    for nobody in [to, &from.replace('Z', "+01:00"), "@1700000000.5"] {
+    assert_eq!(at(to).expect(0).err.trim(), format!("nothing was held or assigned at {to}"));
+    for nobody in [&*from.replace('Z', "+01:00"), "@1700000000.5"] {
         let ran = at(nobody).expect(0);
         assert!(ran.out.is_empty() && ran.err.contains(&begins), "{ran:?}");
     }

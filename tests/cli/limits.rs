@@ -103,8 +103,10 @@ fn declare_sized(row: &str, size: usize) -> Vec<Declaration> {
             ];
         }
         "Labels on the Namespace of such a StatefulSet" => {
-            let labels: std::collections::BTreeMap<_, _> =
-                (0..size).map(|at| (format!("l{at}"), "x".to_owned())).collect();
+            let labels: std::collections::BTreeMap<_, _> = (1..size)
+                .map(|at| (format!("l{at}"), "x".to_owned()))
+                .chain([("kubernetes.io/metadata.name".into(), "default".into())])
+                .collect();
             let namespace =
                 json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "labels": labels}});
             let set = stateful_set(&none, |_, it| it.namespace_labels = labels);

@@ -95,6 +95,8 @@ fn a_mistake_in_a_network_prunes_no_block() {
         ("k8s.cni.cncf.io/v1", "k8s.cni.cncf.oi/v1"),
         (r#"\"tuning\""#, r#"\"tuning\","#),
         ("holdfast-ipam", "holdfast-ipma"),
+        ("holdfast-ipam", "holdfast"),
+        (NETWORKS, "k8s.cni.cncf.io/networks"),
         (r#"\"pools\""#, r#"\"pool\""#),
         (r#"\"ipam\""#, r#"\"ipma\""#),
         (r#"networks":"a""#, r#"networks":"aa""#),

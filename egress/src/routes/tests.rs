@@ -72,7 +72,7 @@ fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
     let blocks = |it: v1::NodeOrder| (it.all_routes, it.routes.iter().map(|it| it.port_block).collect::<Vec<_>>());
     assert_eq!(blocks(order(&mut routes, "b")), (false, vec![8]));
     routes.set_all_pods([1, 2].map(|number| (pod_ip(number), pod("a", Some("e"), None))));
-    assert_eq!(blocks(order(&mut routes, "b")), (true, vec![9, 8]));
+    assert_eq!(blocks(order(&mut routes, "b")), (true, vec![18, 8]));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_pod_keeps_its_address_if_its_node_reports_after_a_new_leader_has_chosen() {
     routes.set_all_pods((0..2).map(|number| (pod_ip(number), pod("a", Some("e"), None))));
     assert_eq!(sources(&mut routes, 2), "12");
     let chosen = routes.route(pod_ip(0)).expect("it is a Pod");
-    let used = v1::PodRoute { source: "192.0.2.2".to_owned(), egress_node: "c".to_owned(), port_block: 12, ..chosen };
+    let used = v1::PodRoute { source: "192.0.2.2".to_owned(), egress_node: "c".to_owned(), port_block: 22, ..chosen };
     routes.adopt(&"a".into(), vec![v1::PodRoute { pod_uid: "earlier".to_owned(), ..used.clone() }]);
     assert_eq!(sources(&mut routes, 2), "12", "the route of an earlier Pod with that IP does not count");
     routes.adopt(&"a".into(), vec![used.clone()]);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use holdfast_statemachine::{Name, PoolId, PoolKind};
 use jiff::Timestamp;
+use serde_json::Value;
 
 use super::feedback::Feedback;
 use super::{Event, last_due};
@@ -28,8 +29,10 @@ const PODS_MAX: usize = 8;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
     Pool(Name),
-    /// A network outside the pools, or one Node's part of it. `None` is the default network.
-    Network(Option<Name>, Option<Name>),
+    /// The default network.
+    Cluster,
+    /// A Multus network outside the pools, by its link or its name; or one Node's part of it.
+    Network(String, Option<Name>),
 }
 
 /// An IP, and its Pods with their UIDs.
@@ -93,20 +96,26 @@ impl<L: Ledger> DuplicateMonitor<L> {
             Some(PoolId { kind: PoolKind::IpPool, name }) => Some(Scope::Pool(name)),
             _ => {
                 let network = pod.shown_addresses().into_iter().find(|it| it.address == address)?.network;
-                let is_local = network.as_ref().is_some_and(|it| self.spans_nodes(it) != Some(true));
-                Some(Scope::Network(network, is_local.then(|| node.clone())))
+                Some(network.map_or(Scope::Cluster, |network| scope_of(&network, self.find_plugin(&network), node)))
             }
         }
     }
 
-    /// host-local gives out the same range on each Node, as for a bridge without an uplink.
-    fn spans_nodes(&self, network: &str) -> Option<bool> {
+    fn find_plugin(&self, network: &str) -> Option<Value> {
         let (namespace, name) = network.split_once('/')?;
-        let live =
-            self.objects.cache.get(&Key { kind: Kind::Network, namespace: namespace.into(), name: name.into() })?;
-        let Ok(Object::Network(network)) = &live.object else { return None };
-        let mut config = network.config().ok()?;
-        let plugin = main_plugin(&mut config)?;
-        Some(plugin["ipam"]["type"] != "host-local" || !(plugin["type"] == "bridge" || plugin["type"] == "ptp"))
+        let key = Key { kind: Kind::Network, namespace: namespace.into(), name: name.into() };
+        let Ok(Object::Network(network)) = &self.objects.cache.get(&key)?.object else { return None };
+        main_plugin(&mut network.config().ok()?).map(Value::take)
     }
+}
+
+/// Copies of a network in several Namespaces share their link. host-local gives out the same range on each Node, which
+/// is right for a bridge without an uplink.
+fn scope_of(network: &str, plugin: Option<Value>, node: &Name) -> Scope {
+    let Some(plugin) = plugin else { return Scope::Network(network.to_owned(), Some(node.clone())) };
+    let link = plugin["master"].as_str().or(plugin["bridge"].as_str());
+    let name =
+        link.map_or_else(|| network.to_owned(), |link| format!("{link} {} {}", plugin["vlan"], plugin["vlanId"]));
+    let is_local = plugin["ipam"]["type"] == "host-local" && (plugin["type"] == "bridge" || plugin["type"] == "ptp");
+    Scope::Network(name, is_local.then(|| node.clone()))
 }

@@ -72,7 +72,7 @@ impl Plan {
     pub fn of(request: &Request, objects: &[Object]) -> Result<Plan, String> {
         let networks = objects.iter().filter_map(|it| if let Object::Network(it) = it { Some(&**it) } else { None });
         let named = request.network.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
-        let mut plan = Plan::default();
+        let (mut plan, mut flat_path) = (Plan::default(), Value::Null);
         let previous = if let Some(named) = &named {
             let about = format!("NetworkAttachmentDefinition {named}");
             let network = networks.clone().find(|it| name_of(it) == *named).ok_or(format!("{about} not found"))?;
@@ -80,7 +80,9 @@ impl Plan {
             if ipam["type"] == "whereabouts" && ipam["configuration_path"].is_null() && request.flat_file.is_none() {
                 plan.warnings.push(FLAT_FILE_WARNING.to_owned());
             }
-            read_ipam(network, &request.gateways, request).map_err(|why| format!("{about}: {why}"))?
+            flat_path = ipam["configuration_path"].clone();
+            read_ipam(network, &request.gateways, request.flat_file.as_ref())
+                .map_err(|why| format!("{about}: {why}"))?
         } else {
             let ranges: Vec<Value> = request.ranges.iter().map(|range| json!({"range": range})).collect();
             let plugin = json!({"isGateway": true, "ipam": {"type": "whereabouts", "ipRanges": ranges}});
@@ -95,7 +97,13 @@ impl Plan {
         // The named one goes last, so that an import which was interrupted can be repeated.
         let (last, others): (Vec<&Network>, Vec<&Network>) = networks.partition(|it| Some(name_of(it)) == named);
         for network in others.into_iter().chain(last) {
-            let own = read_ipam(network, &request.gateways, request).or_else(|_| read_ipam(network, &[], request));
+            let has_same_file = plugin_of(network).unwrap_or_default()["ipam"]["configuration_path"] == flat_path;
+            let flat_file = request.flat_file.as_ref().filter(|_| has_same_file);
+            let own = read_ipam(network, &request.gateways, flat_file).or_else(|_| read_ipam(network, &[], flat_file));
+            if let Some(why) = own.as_ref().err().filter(|_| count_previous_ipams(network) > 0) {
+                let name = name_of(network);
+                plan.warnings.push(format!("check that NetworkAttachmentDefinition {name} has other ranges: {why}"));
+            }
             let own = own.unwrap_or_default();
             if named.is_some() && (&own.subnets, &own.network_name) == (&previous.subnets, &previous.network_name) {
                 switched.insert(Some(Name::from(name_of(network))));
@@ -160,7 +168,9 @@ impl Plan {
                  the network's Pods, so that they show their IPs"
             )
         });
-        let conflicts = version_conflict.iter().chain(&previous.conflicts);
+        let second_ipam =
+            (count_previous_ipams(network) > 1).then(|| "several plugins have an ipam: keep one".to_owned());
+        let conflicts = version_conflict.iter().chain(&second_ipam).chain(&previous.conflicts);
         self.conflicts.extend(conflicts.map(|why| format!("NetworkAttachmentDefinition {}: {why}", name_of(network))));
         let Some(plugin) = main_plugin(&mut config) else { return };
         plugin["ipam"] = previous.build_section(&pools.iter().map(|(name, _)| name).collect::<Vec<_>>());
@@ -190,10 +200,11 @@ impl Plan {
             for network in joined.filter(|it| switched.contains(it) && !pod.spec.host_network) {
                 let is_default = network.is_none()
                     || selections.iter().any(|it| it.replaces_default && network == Some(it.network_id()));
-                if shown.iter().any(|it| it.network == network || (is_default && it.network.is_none())) {
-                    continue;
-                }
+                let is_shown = shown.iter().any(|it| it.network == network || (is_default && it.network.is_none()));
                 match (network, pod.status.phase.as_deref()) {
+                    // Its next sandbox may get another IP than the one that it shows.
+                    _ if pod.status.needs_sandbox => self.starting.push(about.clone()),
+                    _ if is_shown => {}
                     (Some(network), Some("Running")) => self.conflicts.push(format!(
                         "{about} runs, but shows no IP on network {network}: delete it, once nothing else conflicts"
                     )),
@@ -271,12 +282,22 @@ fn plugin_of(network: &Network) -> Result<Value, String> {
     main_plugin(&mut config).map(Value::take).ok_or_else(|| "spec.config has no ipam".to_owned())
 }
 
-fn read_ipam(network: &Network, gateways: &[IpAddr], request: &Request) -> Result<PreviousIpam, String> {
+fn read_ipam(
+    network: &Network,
+    gateways: &[IpAddr],
+    flat_file: Option<&Map<String, Value>>,
+) -> Result<PreviousIpam, String> {
     let plugin = plugin_of(network)?;
     if plugin["ipam"]["type"] == IPAM_TYPE {
         return Err(format!("it already uses {IPAM_TYPE}, so there is nothing to import"));
     }
-    PreviousIpam::read(&plugin, gateways, request.flat_file.as_ref()).map_err(|error| error.to_string())
+    PreviousIpam::read(&plugin, gateways, flat_file).map_err(|error| error.to_string())
+}
+
+/// How often a network names whereabouts or host-local, in whichever plugin and under whichever key.
+fn count_previous_ipams(network: &Network) -> usize {
+    let config = network.config().unwrap_or_default().to_string().to_lowercase();
+    [r#""type":"whereabouts""#, r#""type":"host-local""#].iter().map(|it| config.matches(it).count()).sum()
 }
 
 /// Whether an earlier attempt has switched this network to the pools.

@@ -75,6 +75,22 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Leaves a known StatefulSet as it is if a misspelt annotation may hide its pools. Returns whether it does.
+    fn keep_misspelt(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
+        let Object::StatefulSet(set) = object else { return false };
+        let id = stateful_set::id_of(&set.metadata);
+        let mut annotations =
+            namespace.map(|it| &it.metadata.annotations).into_iter().chain([&set.spec.template.metadata.annotations]);
+        let misspelt = annotations.find_map(networks::find_misspelt_key).filter(|_| around.reserved.contains(&id));
+        let Some((key, meant)) = misspelt else { return false };
+        let on_networks = around.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
+        let declare = |id: &StatefulSetId| (ObjectId::Reservation(id.clone()), uid(object.kind(), &set.metadata));
+        self.declared.extend(on_networks.chain([&id]).map(declare));
+        let text = format!("it is left as it is, because of the annotation {key}: did you mean {meant}?");
+        self.warnings.push(Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text });
+        true
+    }
+
     /// Declares the reservations of a StatefulSet that only a mistake in a network may hide. Returns whether it has any.
     fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
         let Object::StatefulSet(set) = object else { return false };
@@ -200,6 +216,9 @@ pub fn plan_over<'a>(
     for object in objects {
         let namespace = namespaces.get(&object.metadata().namespace()).copied();
         problems.extend(pool::check_range_count(object));
+        if plan.keep_misspelt(object, namespace, &around) {
+            continue;
+        }
         match translate_among(Accepted::default(), object, namespace, &around) {
             Ok(Translated { action, further, extension, warnings, .. }) => {
                 for action in &further {

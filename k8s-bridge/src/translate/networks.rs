@@ -15,7 +15,7 @@ use super::validation::Diagnostics;
 use super::{annotations, pool};
 use crate::diagnostics::reasons::EventReason;
 use crate::objects::key::Key;
-use crate::objects::network::{IPAM_TYPE, NETWORKS, Selection, main_plugin};
+use crate::objects::network::{DEFAULT_NETWORK, IPAM_TYPE, NETWORK_STATUS, NETWORKS, Selection, main_plugin};
 use crate::objects::spelling::nearest;
 use crate::objects::{IpPool, Kind, Object, ObjectMeta};
 
@@ -241,6 +241,14 @@ fn choose_label(all: &[Selection], at: usize, set: &StatefulSetId, around: &dyn 
     if all.iter().position(takes_plain) == Some(at) { plain } else { with_interface(&all[at]) }
 }
 
+/// An annotation that resembles one which names pools or networks and is missing, with that one.
+pub(super) fn find_misspelt_key(all: &BTreeMap<Name, Name>) -> Option<(&Name, &'static str)> {
+    let missing = [annotations::POOLS, NETWORKS, DEFAULT_NETWORK].into_iter().filter(|it| !all.contains_key(*it));
+    let is_known =
+        |key: &str| annotations::names().chain([NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS]).any(|it| it == key);
+    all.keys().filter(|key| !is_known(key)).find_map(|key| Some((key, nearest(key, missing.clone())?)))
+}
+
 /// Warns of a VM's Pod that expects an `IPAMClaim` to keep its IP on one of our networks.
 pub(super) fn warn_of_claims(pod: &ObjectMeta, around: &dyn Surroundings, diagnostics: &mut Diagnostics) {
     let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
@@ -261,7 +269,7 @@ fn read_ipam(one: &Selection, around: &dyn Surroundings) -> Result<NetworkIpam, 
     let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else { return Ok(NetworkIpam::Unknown) };
     match ipam["type"].as_str().unwrap_or_default() {
         IPAM_TYPE => {}
-        other if nearest(other, [IPAM_TYPE]).is_some() => {
+        other if other.starts_with("holdfast") || nearest(other, [IPAM_TYPE]).is_some() => {
             return Err(format!("ipam.type of {key} is {other:?}; did you mean {IPAM_TYPE}?"));
         }
         _ => return Ok(NetworkIpam::Other),

@@ -126,9 +126,9 @@ impl Installation {
         Ok(())
     }
 
-    /// Another program's network that needs our plugins or our networks.
-    pub(super) fn find_dependent_network(&self) -> Option<PathBuf> {
-        let names_ours = |text: String| PLUGINS.iter().chain([&OURS]).any(|name| text.contains(&format!("{name}\"")));
+    /// Another program's network that names one of these plugins or files.
+    pub(super) fn find_dependent_network(&self, names: &[&str]) -> Option<PathBuf> {
+        let names_ours = |text: String| names.iter().any(|name| text.contains(&format!("{name}\"")));
         let mut foreign = foreign_networks(&self.conf_dir).into_iter().map(|(_, path)| path);
         foreign.find(|path| fs::read_to_string(path).is_ok_and(names_ours))
     }

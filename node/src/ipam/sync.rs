@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{error, info, warn};
 
 use super::inspection::{Inspection, Inspector};
-use super::install::{Installation, Task};
+use super::install::{Installation, OURS, PLUGINS, Task};
 use super::journal::Journal;
 use crate::controller::{Controller, DETACH_MAX, Undone};
 use crate::files;
@@ -67,7 +67,10 @@ impl JournalSync {
         let Inspection { networks, problems } = match task {
             Task::Leave => Inspection::default(),
             Task::Install => inspector.inspect(&self.installation).await,
-            Task::Uninstall => Inspection { networks: Some(BTreeMap::new()), problems: Vec::new() },
+            Task::Uninstall => {
+                let is_needed = self.installation.find_dependent_network(&[OURS]).is_some();
+                Inspection { networks: (!is_needed).then(BTreeMap::new), problems: Vec::new() }
+            }
         };
         let told = self.tell(list_due, &problems).await;
         if let Some(networks) =
@@ -157,7 +160,7 @@ impl JournalSync {
 
     /// The plugins stay while the runtime may call them.
     async fn leave(&self) -> Result<(), SyncError> {
-        if let Some(path) = self.installation.find_dependent_network() {
+        if let Some(path) = self.installation.find_dependent_network(&[&PLUGINS[..], &[OURS]].concat()) {
             return Err(SyncError::Node(vec![format!(
                 "the CNI plugins stay installed while {} needs Holdfast: change that file, or restart this Node's \
                  Multus Pod if it has generated it",

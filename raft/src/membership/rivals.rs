@@ -11,6 +11,7 @@ use crate::network::{Inviter, wire};
 use crate::types::{ClusterId, NodeId};
 
 pub(crate) struct RivalCheck {
+    pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) initial_members: Vec<(String, String)>,
     /// The members of the clusters from which this replica was restored.
@@ -32,6 +33,9 @@ impl RivalCheck {
 
     /// Of two replicas that each run this check, exactly one gives way.
     fn gives_way_to(&self, other: &IdentifyResponse, is_starting: bool) -> bool {
+        if other.former.contains(&self.node) {
+            return true;
+        }
         let membership = wire::membership_of(&other.membership).unwrap_or_default();
         let members: Vec<_> = membership.membership().nodes().map(|(_, member)| &member.name).collect();
         // The cluster that this one supersedes stops by itself.

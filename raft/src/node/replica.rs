@@ -174,6 +174,7 @@ impl Replica {
 
     pub(crate) fn rival_check(&self) -> RivalCheck {
         RivalCheck {
+            node: self.node(),
             name: self.config.name.clone(),
             initial_members: self.config.initial_members.clone(),
             former: self.former.0.clone(),

@@ -44,8 +44,8 @@ pub struct Flags {
     /// [default: as --listen]
     #[arg(long, env = "HOLDFAST_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) advertise: Option<String>,
-    /// Replicas that bootstrap the Raft cluster; the first one coordinates. Read only before bootstrap. A replica that
-    /// is not listed waits for `holdfast member add`
+    /// Replicas that bootstrap the Raft cluster; the first one coordinates. A replica that is not listed waits for
+    /// `holdfast member add`. Later, only a restored replica reads it, to notice others that were restored too
     #[arg(long, env = "HOLDFAST_INITIAL_MEMBERS", value_name = "NAME=HOST:PORT,...")]
     pub(super) initial_members: Option<String>,
     /// Static IPs for the host names of replicas, used instead of DNS. TLS still verifies the host names

@@ -124,7 +124,10 @@ impl Session {
         let proposed = commands.clone();
         let (mut run, applied) = step(run, move |run| run.propose(proposed)).await?;
         let results = commands.iter().zip(new).zip(&applied.outcomes);
-        let results = results.map(|((command, new), outcome)| answer::result(&command.action, new, outcome)).collect();
+        let results = results.map(|((command, new), outcome)| {
+            proposal::add_cause(run.ledger(), outcome, answer::result(&command.action, new, outcome))
+        });
+        let results = results.collect();
         let mut next = Some(applied);
         while let Some(applied) = next {
             self.report(&applied.changes).await?;

@@ -159,7 +159,11 @@ impl<R: Replica> Service for LedgerService<R> {
         let proposed = self.replica.propose(commands, deadline).await;
         let proposed = proposed.map_err(|error| status::propose(&error))?;
         let results = actions.iter().zip(new).zip(&proposed.outcomes);
-        let results: Vec<_> = results.map(|((action, new), outcome)| answer::result(action, new, outcome)).collect();
+        let results = results.map(|((action, new), outcome)| match (outcome, answer::result(action, new, outcome)) {
+            (Ok(_), result) => result,
+            (Err(_), result) => self.replica.store().read(|ledger| proposal::add_cause(ledger, outcome, result)),
+        });
+        let results: Vec<_> = results.collect();
         audit.end(results.iter().map(|result| result.result.as_str()), Some(proposed.index));
         let revision = results.iter().map(|result| result.revision).max().unwrap_or(0);
         Ok(Response::new(v1::ProposeResponse { index: proposed.index, revision, results }))

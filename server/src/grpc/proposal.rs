@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_statemachine::{Action, Command, Ledger, Name, PoolId, PoolKind, Source, rules};
+use holdfast_statemachine::{Action, Command, Ledger, Name, Outcome, PoolId, PoolKind, Rejection, Source, rules};
 use tonic::Status;
 
 use super::replica::Replica;
@@ -57,6 +57,20 @@ pub async fn await_earlier_work(replica: &impl Replica, deadline: Instant) {
             tokio::time::sleep(WORK_CHECK).await;
         }
     }
+}
+
+/// Adds to a refusal that its pool is exhausted only because its ranges are not in effect.
+pub fn add_cause(
+    ledger: &Ledger,
+    outcome: &Result<Outcome, Rejection>,
+    mut result: v1::CommandResult,
+) -> v1::CommandResult {
+    if let Err(Rejection::PoolExhausted { pool, .. }) = outcome
+        && let Some(why) = ledger.pool_waiting(pool)
+    {
+        result.text = format!("{}; its ranges are not in effect: {why}", result.text);
+    }
+    result
 }
 
 /// The commands of a request.

@@ -38,7 +38,7 @@ pub async fn certificate(client: &Client, namespace: &str, secret: Option<&str>)
     }
     let missing = (!missing.is_empty()).then(|| {
         let missing = missing.join(" or ");
-        format!("Secret {missing} not found; `holdfast certs --secrets {namespace}` creates one for each --user")
+        format!("Secret {missing} not found; the CronJob {namespace}/holdfast-certs creates one for each --user")
     });
     let forbidden = (!forbidden.is_empty())
         .then(|| format!("you may not read the Secret {}; {}", forbidden.join(" or "), binding(namespace)));
@@ -65,8 +65,8 @@ pub async fn public_authorities(client: &Client, namespace: &str) -> Result<Cred
     let map = maps.get_opt(PUBLIC).await.map_err(|error| unread(&from, &error, &binding(namespace)))?;
     let text = map.and_then(|map| map.data?.remove(AUTHORITIES)).ok_or_else(|| {
         Failure::Refused(format!(
-            "CA bundle {AUTHORITIES} not found in {from}: create it with `holdfast certs --secrets {namespace}`, \
-             or pass --certificate-authority"
+            "CA bundle {AUTHORITIES} not found in {from}: create it with \
+             `kubectl -n {namespace} create job renew --from=cronjob/holdfast-certs`, or pass --certificate-authority"
         ))
     })?;
     let authorities = PemText { path: PathBuf::from(from), text: text.into_bytes() };

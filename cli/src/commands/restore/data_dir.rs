@@ -15,25 +15,11 @@ const STAGING: &str = "staging";
 /// How the names of the directories with previous data begin.
 const REPLACED: &str = "replaced-";
 
-/// The other names in a data directory, without their extensions. `raft/FORMATS.md` describes them.
-const OWN: [&str; 16] = [
-    "identity",
-    "group",
-    "bootstrap-version",
-    "former",
-    "log",
-    "log-used",
-    "ledger",
-    "snapshots",
-    "disk-reserve",
-    "diverged",
-    "removed",
-    "superseded",
-    "restoring",
-    "token-keys",
-    "scratch",
-    "lost+found",
-];
+/// The other names in a data directory. `raft/FORMATS.md` describes them.
+const OWN: &str = "identity group bootstrap-version former log log-used ledger ledger.lock snapshots disk-reserve diverged \
+    removed superseded restoring token-keys.json lost+found";
+/// The directory in which `migrate` converts a ledger, before anything locks [`STAGING`].
+const SCRATCH: &str = "scratch";
 
 /// A data directory in which no replica runs or starts.
 pub struct DataDir {
@@ -69,7 +55,8 @@ impl DataDir {
     pub fn staging(&self) -> Result<PathBuf, Failure> {
         let staging = self.path.join(STAGING);
         if staging.exists() {
-            if let Some(name) = list_names(&staging)?.iter().find(|name| !is_own(name)) {
+            let is_ours = if staging.join(LOCK).is_file() { is_own } else { is_temporary };
+            if let Some(name) = list_names(&staging)?.iter().find(|name| !is_ours(name)) {
                 let path = staging.join(name);
                 return Err(Failure::Usage(format!("{} is not from a restore: move it elsewhere", path.display())));
             }
@@ -101,11 +88,15 @@ fn list_names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 fn is_own(name: &str) -> bool {
-    let stem = name.split('.').next().unwrap_or_default();
-    // Releases before 0.3.0 began their temporary files with `.tmp`.
-    OWN.contains(&stem)
-        || [LOCK, STAGING].contains(&name)
-        || [REPLACED, PARTIAL, ".tmp"].iter().any(|it| name.starts_with(it))
+    let name = name.strip_suffix(".new").unwrap_or(name);
+    OWN.split(' ').chain([LOCK, STAGING]).any(|it| it == name)
+        || [REPLACED, "ledger.bad-"].iter().any(|it| name.starts_with(it))
+        || is_temporary(name)
+}
+
+/// Releases before 0.3.0 began their temporary files with `.tmp`.
+fn is_temporary(name: &str) -> bool {
+    name == SCRATCH || name.starts_with(PARTIAL) || name.starts_with(".tmp")
 }
 
 /// Moves a replica's files durably. Returns whether there were any.

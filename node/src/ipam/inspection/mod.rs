@@ -221,8 +221,7 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
             // Thin Multus copies the default network when its Pod starts.
             let (copy, installed) = (&multus?["delegates"][0], read_json(&conf_dir.join(ours)));
             let is_copy = copy.is_object() && (copy["name"] == installed["name"] || name.starts_with("00-multus."));
-            let is_stale =
-                is_copy && installed.is_object() && ["name", "plugins"].iter().any(|it| copy[it] != installed[it]);
+            let is_stale = is_copy && installed.is_object() && *copy != installed;
             return is_stale.then(|| format!("{path} has an outdated copy of {ours}: restart this Node's Multus Pod"));
         }
         let Some(multus) = multus else {

@@ -196,7 +196,7 @@ async fn a_chained_plugin_stays_and_a_removed_one_goes() {
 async fn the_copy_of_thin_multus_must_be_current_and_holds_back_an_uninstall() {
     let mut node = Node::new();
     node.expect(&[]).await;
-    assert_eq!(node.installation.find_dependent_network(), None);
+    assert_eq!(node.installation.find_dependent_network(&PLUGINS), None);
     let copy = |node: &Node, network: &str| {
         node.write("net.d/00-multus.conf", &format!(r#"{{"type": "multus", "delegates": [{network}]}}"#));
     };
@@ -204,7 +204,7 @@ async fn the_copy_of_thin_multus_must_be_current_and_holds_back_an_uninstall() {
     node.expect(&[]).await;
     copy(&node, &EXAMPLE.replace(r#""type": "bridge""#, r#""type": "bridge", "mtu": 1400"#));
     node.expect(&["outdated copy of 10-pods.holdfast.conflist: restart"]).await;
-    assert_eq!(node.installation.find_dependent_network(), Some(node.path("net.d/00-multus.conf")));
+    assert_eq!(node.installation.find_dependent_network(&PLUGINS), Some(node.path("net.d/00-multus.conf")));
 }
 
 #[tokio::test]
