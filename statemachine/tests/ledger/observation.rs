@@ -42,7 +42,9 @@ fn differences_are_enough(steps: &[Step]) -> Result<(), TestCaseError> {
             }
             let changes = ledger.preview(&command(difference.clone()));
             prop_assert_eq!(changes, expected.clone(), "{:#?} instead of {:#?}", difference, list);
-            prop_assert_eq!(difference.is_empty(), expected.is_ok_and(|changes| changes.is_empty()));
+            // A preview includes the placements for which an earlier entry had no budget left.
+            let nothing = Observe { entries: Vec::new(), gone: Vec::new(), ..list };
+            prop_assert_eq!(difference.is_empty(), expected == ledger.preview(&command(nothing)));
         }
         Machine::apply(&mut ledger, &entry);
     }

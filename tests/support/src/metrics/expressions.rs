@@ -24,7 +24,9 @@ impl<'a> Series<'a> {
         let name = word(text);
         let inside = text[name.len()..].strip_prefix('{').and_then(|rest| rest.split('}').next()).unwrap_or_default();
         let pairs = inside.split(',').filter_map(|pair| pair.split_once('='));
-        let labels = pairs.map(|(label, value)| (label.trim(), value.trim_matches('"')));
+        // A regular expression may only list values.
+        let labels =
+            pairs.flat_map(|(label, value)| value.trim_matches(['~', '"']).split('|').map(|it| (label.trim(), it)));
         Series { name, labels: labels.filter(|(label, _)| !OF_TARGET.contains(label)).collect() }
     }
 
