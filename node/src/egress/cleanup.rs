@@ -16,7 +16,7 @@ use crate::netlink::{route_link, routing, tunnel, vlan};
 /// It finds everything by its name or its mark, so it needs no options. The fence goes last.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     let (route, netfilter) = (Netlink::route()?, Netlink::netfilter()?);
-    let (mut network, inet) = (Network::read(&route)?, Present::read(&netfilter, INET)?);
+    let (network, inet) = (Network::read(&route)?, Present::read(&netfilter, INET)?);
     let remove = |id| {
         let mut transaction = Transaction::begin();
         transaction.remove_table(id);
@@ -31,6 +31,8 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
         .iter()
         .try_for_each(|it| it.remove(&netfilter))?;
     routing::set_rules(&route, &[])?;
+    // A link loses its routes with its last IPv4 address.
+    let mut network = Network::read(&route)?;
     network.our_routes.iter().try_for_each(|it| routing::remove_route(&route, it))?;
     tunnel::remove(&route, &network)?;
     route_link::remove(&route, &mut network)?;
