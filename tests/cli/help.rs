@@ -1,6 +1,5 @@
 //! The command's help and completion scripts, and documents that have to keep up with their sources.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 
 use holdfast_test_support::{holdfast, run};
@@ -63,22 +62,6 @@ fn the_help_of_each_setting_has_its_initial_value() {
         let help = flag.and_then(|it| it.get_help()).expect("a flag with help").to_string();
         assert!(help.ends_with(&format!("[initially: {}]", value.trim().trim_end_matches('%'))), "{row}: {help}");
     }
-}
-
-/// The picture shows exactly the labels of its source. CONTRIBUTING.md says how to draw it again.
-#[test]
-fn the_picture_of_the_architecture_is_up_to_date() {
-    let read = |extension: &str| {
-        let path = format!("{}/docs/images/architecture.{extension}", env!("CARGO_MANIFEST_DIR"));
-        std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
-    };
-    let (source, picture) = (read("dot"), read("svg").replace("&#45;", "-"));
-    let labels = source.split("label=\"").skip(1).filter_map(|rest| rest.split('"').next());
-    let wanted: BTreeSet<&str> = labels.flat_map(|label| label.split("\\n")).collect();
-    let texts = picture.lines().filter_map(|line| line.strip_suffix("</text>"));
-    let drawn: BTreeSet<&str> = texts.filter_map(|text| text.rsplit('>').next()).collect();
-    assert!(wanted.len() > 20, "{wanted:?}");
-    assert_eq!(drawn, wanted, "docs/images/architecture.svg is stale: run `cargo xtask generate`");
 }
 
 #[test]

@@ -214,13 +214,7 @@ fn generate(sh: &Shell) -> Result<()> {
     cmd!(sh, "cargo test --workspace --locked --no-fail-fast --test golden").run()?;
     cmd!(sh, "cargo test --workspace --locked --no-fail-fast --lib -- generated golden").run()?;
     cmd!(sh, "cargo test --workspace --locked --no-fail-fast --test cli -- reference::").run()?;
-    chart::copy_manifests(sh)?;
-    // Each version of Graphviz draws differently, so redraw the diagram only if its source has changed.
-    if !cmd!(sh, "git status --porcelain docs/images/architecture.dot").read()?.is_empty() {
-        ensure!(prerequisites::which("dot").is_some(), "dot is missing: install Graphviz to draw the architecture");
-        cmd!(sh, "dot -Tsvg docs/images/architecture.dot -o docs/images/architecture.svg").run()?;
-    }
-    Ok(())
+    chart::copy_manifests(sh)
 }
 
 fn record(sh: &Shell, directory: &Path) -> Result<()> {
