@@ -9,8 +9,8 @@ use xshell::{Shell, cmd};
 use crate::build;
 
 const PICTURE: &str = "docs/images/terminal.svg";
-/// Their output has no timestamps, so the picture changes only when the output does.
-const COMMANDS: [&str; 4] = ["pool map pods-v4", "egress list", "explain lab-tests", "drain gateway-1"];
+/// Marks the Node `gateway-1` as not ready, when `sed` applies it to the example's Nodes.
+const FAIL_NODE: &str = r#"/max-egress-ips/a status: {conditions: [{type: Ready, status: "False"}]}"#;
 
 /// In pixels. A 13 px monospace font is 7.8 px wide.
 const COLUMN_WIDTH: usize = 8;
@@ -34,32 +34,55 @@ pub fn run(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
-/// The commands and their output, line by line.
+/// The comments, the commands and their output, line by line.
+///
+/// None of the output has timestamps, so the picture changes only when the output does.
 fn record(sh: &Shell) -> Result<Vec<String>> {
     let (holdfast, temporary) = (build::directory("debug").join("holdfast"), sh.create_temp_dir()?);
+    let demo = temporary.path().join("demo");
+    cmd!(sh, "cp -r deploy/examples {demo}").run()?;
     let mut dev = Command::new(&holdfast);
-    dev.args(["dev", "--example"]).env("TMPDIR", temporary.path()).stdout(Stdio::piped());
+    dev.arg("dev").arg(&demo).env("TMPDIR", temporary.path()).stdout(Stdio::piped());
     let mut dev = Background(dev.spawn()?);
     // The pipe stays open until the end, because `dev` exits when it cannot print a change.
     let stdout = dev.0.stdout.take().context("stdout is piped")?;
     let mut output = BufReader::new(stdout).lines().map_while(io::Result::ok);
-    let first = output.next().context("`holdfast dev` printed nothing")?;
     let listening = output.find(|line| line.starts_with("listening on ")).context("`holdfast dev` did not start")?;
-    let endpoints = listening.trim_start_matches("listening on ").to_owned();
-    let mut lines = vec!["$ holdfast dev --example &".to_owned(), first, "[...]".to_owned(), listening];
-    for command in COMMANDS {
+    output.find(|line| line.starts_with("watching ")).context("`holdfast dev` does not watch its files")?;
+    let endpoints = listening.trim_start_matches("listening on ");
+    let query = |command: &str| -> Result<String> {
         let args = command.split(' ');
         let printed = cmd!(sh, "{holdfast} {args...} --endpoints {endpoints}").read()?;
-        lines.extend([String::new(), format!("$ holdfast {command}")]);
-        lines.extend(printed.lines().map(str::to_owned));
-    }
-    Ok(lines)
+        Ok(format!("$ holdfast {command}\n{printed}\n"))
+    };
+
+    let (block, before) = (query("reservation get shop/kafka")?, query("egress list")?);
+    let (script, nodes) = (FAIL_NODE, demo.join("20-nodes.yaml"));
+    cmd!(sh, "sed -i {script} {nodes}").run()?;
+    output.find(|line| line.contains("moved from Node gateway-1")).context("no egress IP failed over")?;
+    let after = query("explain egress payments")?;
+    let session = [
+        "$ cp -r deploy/examples demo; holdfast dev demo >/dev/null &\n",
+        "# A StatefulSet has one block of IPs, with headroom to grow.",
+        block.as_str(),
+        "# Each egress IP is assigned to one Node.",
+        before.as_str(),
+        "# The Node gateway-1 fails, and its egress IPs move.",
+        &format!("$ sed -i '{FAIL_NODE}' demo/20-nodes.yaml"),
+        after.as_str(),
+    ]
+    .join("\n");
+    Ok(session.lines().map(str::to_owned).collect())
 }
 
 fn draw(lines: &[String]) -> String {
     let text = |(row, line): (usize, &String)| {
         let y = MARGIN + (row + 1) * LINE_HEIGHT - 5;
-        let style = if line.starts_with("$ ") { r##" fill="#7ee787" font-weight="bold""## } else { "" };
+        let style = match line.chars().next() {
+            Some('$') => r##" fill="#7ee787" font-weight="bold""##,
+            Some('#') => r##" fill="#79c0ff""##,
+            _ => "",
+        };
         // Renderers collapse ordinary spaces, which would break the columns.
         let line = line.trim_end().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
         format!(r#"<text x="{MARGIN}" y="{y}"{style}>{}</text>"#, line.replace(' ', "\u{a0}"))
