@@ -5,6 +5,7 @@
 pub mod annotations;
 mod cli;
 mod conditions;
+mod crds;
 mod flags;
 mod json;
 mod limits;
