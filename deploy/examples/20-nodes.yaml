@@ -9,7 +9,7 @@ metadata:
     kubernetes.io/os: linux
     example.com/uplink: "yes"
   annotations:
-    # This Node hosts at most two Egress IPs. Without the annotation, the default-capacity setting applies.
+    # This Node hosts at most two egress IPs. Without the annotation, the default-capacity setting applies.
     node.antrea.io/max-egress-ips: "2"
 ---
 apiVersion: v1

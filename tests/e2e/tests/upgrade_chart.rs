@@ -77,7 +77,7 @@ impl Site {
         self.cluster.shell(Path::new(ROOT), &script).expect(0).out
     }
 
-    /// Installs a release as its own manual says, and applies the README's example.
+    /// Installs a release as its own manual says, and applies the example manifests.
     fn install(&self, release: Release, values: &str) {
         let [image, deploy] = ["holdfast.tar", "deploy"].map(|name| release.binary().with_file_name(name));
         std::fs::copy(image, self.cluster.directory.join("images/released.tar")).expect("copies");

@@ -117,7 +117,7 @@ impl Cluster {
 
     fn start_nodes(&mut self) {
         self.image("localhost/pause:1", "pause.tar", "/bin/sleep", &["infinity"]);
-        // The README's example runs `sleep` of this image.
+        // The manual's example runs `sleep` of this image.
         self.image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
         self.image("localhost/bash:1", "bash.tar", "/bin/bash", &[]);
         std::fs::copy(built("holdfast.tar"), self.directory.join("images/holdfast.tar")).expect("copies");

@@ -27,9 +27,9 @@ impl Replicas {
         Replicas::install(cluster, "docs/install.md", "With agents", &manifests()).await
     }
 
-    /// Installs with Helm as the README says, on ordinary Nodes.
-    pub async fn by_readme(cluster: Cluster) -> Replicas {
-        Replicas::install(cluster, "README.md", "Install on Kubernetes", &chart()).await
+    /// Installs with Helm as the manual says, on ordinary Nodes.
+    pub async fn deploy_with_helm(cluster: Cluster) -> Replicas {
+        Replicas::install(cluster, "docs/install.md", "Example with both features", &chart()).await
     }
 
     /// Runs the commands of a section, checks their exit codes and the output that it shows, and waits until replicas

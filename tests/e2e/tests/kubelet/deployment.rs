@@ -1,4 +1,4 @@
-//! The README's commands bring up three replicas, and Pods with static and egress IPs, on an ordinary cluster. They
+//! The manual's commands bring up three replicas, and Pods with static and egress IPs, on an ordinary cluster. They
 //! survive what happens to Pods, Nodes and volumes.
 
 use std::collections::BTreeSet;
@@ -18,10 +18,10 @@ use crate::load::Load;
 use crate::restore;
 use crate::wait::eventually;
 
-/// Where an agent installs the README's network.
+/// Where an agent installs the example's network.
 const NETWORK: &str = "/etc/cni/net.d/00-pods.holdfast.conflist";
 
-/// A cluster into which the README's commands have installed Holdfast.
+/// A cluster into which the manual's commands have installed Holdfast.
 pub struct Installed(Replicas);
 
 impl std::ops::Deref for Installed {
@@ -40,7 +40,8 @@ impl std::ops::DerefMut for Installed {
 
 impl Fixture for Installed {
     fn start(directory: PathBuf) -> Installed {
-        Installed(RUNTIME.block_on(Replicas::by_readme(Cluster::without_nodes(directory).with_ordinary_nodes())))
+        let cluster = Cluster::without_nodes(directory).with_ordinary_nodes();
+        Installed(RUNTIME.block_on(Replicas::deploy_with_helm(cluster)))
     }
 }
 
@@ -73,7 +74,7 @@ async fn leader(replicas: &Replicas) -> String {
 }
 
 pub const CASES: &[Case<Installed>] = &[
-    case!(async the_pods_of_the_readme_leave_from_their_egress_ip),
+    case!(async the_example_pods_leave_from_their_egress_ip),
     case!(async a_new_cluster_is_on_disk_and_at_the_newest_version),
     case!(one_replica_runs_on_each_node),
     case!(helm_waits_for_the_job),
@@ -91,7 +92,7 @@ pub const CASES: &[Case<Installed>] = &[
     case!(async holdfast_is_uninstalled_and_helm_4_installs_it_again),
 ];
 
-async fn the_pods_of_the_readme_leave_from_their_egress_ip(replicas: &Replicas) {
+async fn the_example_pods_leave_from_their_egress_ip(replicas: &Replicas) {
     let pods = replicas.cluster.example_ips().await;
     Traffic::start(&replicas.cluster, &pods, [10, 88, 200, 10].into()).expect_no_loss();
 }
