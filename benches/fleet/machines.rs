@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
@@ -18,6 +18,7 @@ use holdfast_api::v1::peer_message::Kind;
 use holdfast_api::v1::{AgentId, PeerMessage};
 use holdfast_node::Replicas;
 use holdfast_node::simulated::{self, Machine, Observed};
+use parking_lot::Mutex;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -147,13 +148,9 @@ struct Tunnel {
 }
 
 impl Tunnel {
-    fn off(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.off.lock().expect("nobody has panicked")
-    }
-
     /// A message to a Node with power travels to its agent, but most probes are answered on the spot.
     fn send(&self, own_inbox: &mpsc::UnboundedSender<PeerMessage>, to: &str, message: &PeerMessage) {
-        let Some(node) = node_number(to).filter(|_| !self.off().contains(to)) else { return };
+        let Some(node) = node_number(to).filter(|_| !self.off.lock().contains(to)) else { return };
         let is_probe = message.kind() == Kind::Probe;
         if is_probe && node >= PROBED_GATEWAYS {
             let echo = PeerMessage { kind: Kind::Echo.into(), node: to.to_owned(), ..PeerMessage::default() };
@@ -230,7 +227,7 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
             }
             line = requests.next_line() => {
                 let Some(line) = line? else { return Ok(()) };
-                answer(&serde_json::from_str::<Request>(&line)?, &handles, &mut tunnel.off())?;
+                answer(&serde_json::from_str::<Request>(&line)?, &handles, &mut tunnel.off.lock())?;
             }
         }
     }

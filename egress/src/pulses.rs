@@ -4,9 +4,9 @@
 //! other work. That delay must not get an agent declared lost.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -44,13 +44,13 @@ impl Pulse {
 impl Pulses {
     /// Includes the runtime of the calling task.
     pub fn watch_current(&self) {
-        let (runtime, mut all) = (Handle::current(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let (runtime, mut all) = (Handle::current(), self.0.lock());
         all.entry(runtime.id()).or_insert_with(|| Pulse::spawn(runtime, Duration::ZERO));
     }
 
     /// How far the slowest runtime is behind.
     pub fn lag(&self, now: Instant) -> Duration {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.values_mut().map(|it| it.measure_lag(now)).max().unwrap_or_default()
     }
 }

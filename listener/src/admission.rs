@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -55,7 +56,7 @@ impl Admission {
 
     /// Admits an anonymous connection, if need be in place of another.
     pub fn enter(self: &Arc<Admission>, from: IpAddr, socket: Arc<dyn Close>) -> Ticket {
-        let (mut state, limit) = (self.state(), self.limits.anonymous);
+        let (mut state, limit) = (self.state.lock(), self.limits.anonymous);
         if state.anonymous.len() >= limit
             && let Some(from) = state.anonymous.close_oldest_of_largest()
             && state.anonymous_full.is_due()
@@ -69,12 +70,12 @@ impl Admission {
     }
 
     pub fn is_full(&self) -> bool {
-        self.state().anonymous.len() >= self.limits.anonymous
+        self.state.lock().anonymous.len() >= self.limits.anonymous
     }
 
     /// Closes the anonymous connections that have timed out. Returns when the next one may.
     pub fn expire(&self) -> Instant {
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         while let Some((id, accepted)) = state.anonymous.oldest() {
             if accepted + self.limits.timeout > now {
                 return accepted + self.limits.timeout;
@@ -82,10 +83,6 @@ impl Admission {
             state.anonymous.close(id);
         }
         now + self.limits.timeout
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -101,7 +98,7 @@ impl Ticket {
     ///
     /// Beyond the limit, the client with the most connections loses its newest, which may be this one.
     pub fn authenticate(&self, client: impl FnOnce() -> String) -> bool {
-        let (mut state, limit) = (self.admission.state(), self.admission.limits.authenticated);
+        let (mut state, limit) = (self.admission.state.lock(), self.admission.limits.authenticated);
         if let Some((_, connection)) = state.anonymous.remove(self.id) {
             state.authenticated.insert(self.id, client(), connection);
         }
@@ -116,7 +113,7 @@ impl Ticket {
 
     /// Takes the connection out of all limits, so that the listener never closes it.
     pub fn exempt(&self) {
-        let mut state = self.admission.state();
+        let mut state = self.admission.state.lock();
         state.anonymous.remove(self.id);
         state.authenticated.remove(self.id);
     }

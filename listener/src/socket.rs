@@ -2,9 +2,10 @@
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::admission::{Admission, Ticket};
@@ -28,7 +29,7 @@ const WRITE: usize = 1;
 
 impl<S: Send> Close for Mutex<Shared<S>> {
     fn close(&self) {
-        let mut shared = self.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.lock();
         shared.stream = None;
         shared.wakers.iter().for_each(Waker::wake_by_ref);
     }
@@ -54,7 +55,7 @@ impl<S: Unpin> Socket<S> {
         cx: &mut Context<'_>,
         operation: impl FnOnce(Pin<&mut S>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.shared.lock();
         let Some(stream) = &mut shared.stream else { return Poll::Ready(Err(ErrorKind::ConnectionAborted.into())) };
         let polled = operation(Pin::new(stream), cx);
         if polled.is_pending() {
@@ -90,7 +91,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.shared.lock().is_ok_and(|shared| shared.stream.as_ref().is_some_and(S::is_write_vectored))
+        self.shared.lock().stream.as_ref().is_some_and(S::is_write_vectored)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

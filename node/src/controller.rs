@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use holdfast_api::pace::ipam_pause;
 use holdfast_api::sandbox::{container_id, renamed};
 use holdfast_api::{Access, Client, ClientError, v1};
 use holdfast_cni::{Add, Address, AttachmentId, Pod, Record};
+use parking_lot::Mutex;
 
 use crate::files::at;
 
@@ -103,9 +104,9 @@ impl Controller {
     /// Reloads the token and the certificates. After an error, the previous ones stay in use.
     pub fn refresh(&self) -> io::Result<()> {
         let token = self.replicas.token()?;
-        if self.lock().0 != token {
+        if self.client.lock().0 != token {
             let client = Client::clone(&self.client()).with_token(token.clone()).map_err(io::Error::other)?;
-            *self.lock() = (token, Arc::new(client));
+            *self.client.lock() = (token, Arc::new(client));
         }
         let credentials = self.replicas.access.credentials.as_ref();
         credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))
@@ -126,7 +127,7 @@ impl Controller {
         let answer = self.client().heartbeat(request).await?;
         self.pause_ms.store(answer.pause_ms, Ordering::Relaxed);
         let note_name = |(name, record): (String, Record)| {
-            self.names().insert(record.add.id.clone(), name);
+            self.names.lock().insert(record.add.id.clone(), name);
             record
         };
         Ok(answer.listed.then(|| answer.attachments.into_iter().filter_map(record).map(note_name).collect()))
@@ -136,7 +137,7 @@ impl Controller {
     pub async fn attach(&self, add: &Add, in_use: bool) -> Result<Attached, Undone> {
         let mut answer = self.client().attach(self.attach_request(add, in_use)).await?;
         if answer.detached {
-            self.names().insert(add.id.clone(), renamed(add.id.container(), rand::random()));
+            self.names.lock().insert(add.id.clone(), renamed(add.id.container(), rand::random()));
             answer = self.client().attach(self.attach_request(add, in_use)).await?;
         }
         if answer.addresses.is_empty() {
@@ -166,7 +167,7 @@ impl Controller {
             conflicts,
         };
         self.client().detach(request).await?;
-        self.names().retain(|id, _| !ids.contains(id));
+        self.names.lock().retain(|id, _| !ids.contains(id));
         Ok(())
     }
 
@@ -176,20 +177,12 @@ impl Controller {
     }
 
     fn sandbox_id(&self, id: &AttachmentId) -> v1::SandboxId {
-        let container = self.names().get(id).map_or(id.container(), String::as_str).to_owned();
+        let container = self.names.lock().get(id).map_or(id.container(), String::as_str).to_owned();
         v1::SandboxId { container, interface: id.interface().to_owned() }
     }
 
-    fn names(&self) -> MutexGuard<'_, BTreeMap<AttachmentId, String>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn client(&self) -> Arc<Client> {
-        self.lock().1.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (Option<String>, Arc<Client>)> {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner)
+        self.client.lock().1.clone()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -92,7 +93,7 @@ impl Tasks {
     /// task.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let lifecycle = self.lifecycle.clone();
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         if !self.lifecycle.is_stopping() {
             running.spawn(async move {
                 if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
@@ -104,7 +105,7 @@ impl Tasks {
 
     /// Aborts all tasks and waits until they have ended.
     pub(crate) async fn end(&self) {
-        let mut running = std::mem::take(&mut *self.running.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut running = std::mem::take(&mut *self.running.lock());
         running.shutdown().await;
     }
 }

@@ -4,7 +4,6 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::extract::Request;
@@ -17,6 +16,7 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{self, SdkTracerProvider, SpanData};
+use parking_lot::Mutex;
 use tonic::Code;
 use tonic::service::Routes;
 
@@ -70,7 +70,7 @@ struct Logged {
 impl trace::SpanExporter for Logged {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         trace::SpanExporter::export(&self.exporter, batch).await.inspect_err(|error| {
-            let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut warned = self.warned.lock();
             if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 *warned = Some(Instant::now());
                 tracing::warn!(%error, "dropping spans: the export to --otlp-endpoint failed");

@@ -7,9 +7,10 @@
 //! these are a few, evenly spread. `cargo xtask soak` tries all of them, each with a killed process and with a power
 //! cut.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::disk::{Death, Steps, Trouble};
 use crate::network::Link;
@@ -134,14 +135,14 @@ impl Crash {
                     schedule.has_had_trouble(host) || self.operation.is_complete(schedule, leader, follower, wanted)
                 })?;
                 let steps = u32::try_from(schedule.steps(host) - before).expect("the number is small");
-                *result.lock().expect("no thread panics") = Run { steps, crashed: schedule.has_had_trouble(host) };
+                *result.lock() = Run { steps, crashed: schedule.has_had_trouble(host) };
                 schedule.recover()?;
                 schedule.check()
             })
         });
         match report.violation {
             Some(violation) => Err(format!("{self:?}: {violation}\n{}", report.log)),
-            None => Ok(result.into_inner().expect("no thread panics")),
+            None => Ok(result.into_inner()),
         }
     }
 }
@@ -154,12 +155,12 @@ fn all<T: Copy + Send + Sync, R: Send>(work: &[T], each: impl Fn(T) -> R + Sync)
             scope.spawn(|| {
                 while let Some(piece) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = each(*piece);
-                    done.lock().expect("no thread panics").push((*piece, result));
+                    done.lock().push((*piece, result));
                 }
             });
         }
     });
-    done.into_inner().expect("no thread panics")
+    done.into_inner()
 }
 
 /// Whatever step of an operation a replica crashes at, the cluster completes the operation, and nothing is lost.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use holdfast_api::connection::WINDOW_BYTES;
 use holdfast_raft::{Connect, Connection, FreeSpace, LogWrites, Node, NodeConfig, Role, Timings};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Server;
@@ -136,7 +137,7 @@ impl Host {
 
     /// What the simulation knows of its replica.
     pub fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.lock()
     }
 
     /// Whether it is turned on.
@@ -163,7 +164,7 @@ impl Host {
         let seed = world.seed.wrapping_mul(31).wrapping_add(self.starts * 8 + self.index as u64);
         machine.enter(|| {
             runtime.spawn(async move {
-                let set = |change: &dyn Fn(&mut View)| change(&mut view.lock().unwrap_or_else(PoisonError::into_inner));
+                let set = |change: &dyn Fn(&mut View)| change(&mut view.lock());
                 let node = match Node::start(config).await {
                     Ok(node) => node,
                     Err(error) => {
@@ -219,7 +220,7 @@ impl Host {
         self.machine.enter(|| {
             runtime.spawn(async move {
                 let done = doing.await;
-                view.lock().unwrap_or_else(PoisonError::into_inner).done.insert(request, done);
+                view.lock().done.insert(request, done);
             });
         });
     }
@@ -275,7 +276,7 @@ async fn watch(node: Node, view: Arc<Mutex<View>>) {
     loop {
         let status = node.status().await;
         {
-            let mut view = view.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut view = view.lock();
             (view.term, view.is_leader) = (status.term, status.role == Role::Leader);
             (view.purged, view.last_log) = (status.purged.unwrap_or(0), status.last_log.unwrap_or(0));
         }

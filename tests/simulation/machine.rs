@@ -11,11 +11,12 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use libc::{c_char, c_int, c_long, c_uint, c_void, off_t, size_t, ssize_t, timespec};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{Disk, Write};
 
@@ -65,7 +66,7 @@ impl Machine {
             panics: Mutex::default(),
         }));
         if let Some(dir) = dir {
-            lock(&DISKS).insert(dir.to_owned(), machine);
+            DISKS.lock().insert(dir.to_owned(), machine);
             IN_USE.store(true, Ordering::Release);
         }
         machine
@@ -97,7 +98,7 @@ impl Machine {
 
     /// Its disk.
     pub fn disk(&self) -> MutexGuard<'_, Disk> {
-        lock(&self.disk)
+        self.disk.lock()
     }
 
     /// Whether it has died.
@@ -120,7 +121,7 @@ impl Machine {
 
     /// The panics on its threads.
     pub fn panics(&self) -> Vec<String> {
-        lock(&self.panics).clone()
+        self.panics.lock().clone()
     }
 
     /// The next random number, from a mixed Weyl sequence. Threads may call this at the same time.
@@ -169,25 +170,21 @@ pub fn note_panics() {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             if let Some(machine) = CURRENT.get() {
-                lock(&machine.panics).push(panic.to_string());
+                machine.panics.lock().push(panic.to_string());
             }
             before(panic);
         }));
     });
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Removes a machine's directory from the list.
 pub fn forget(dir: &Path) {
-    lock(&DISKS).remove(dir);
+    DISKS.lock().remove(dir);
 }
 
 /// The machine to which a file belongs.
 fn owner(path: &Path) -> Option<&'static Machine> {
-    let disks = lock(&DISKS);
+    let disks = DISKS.lock();
     path.ancestors().find_map(|dir| disks.get(dir).copied())
 }
 

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tonic::transport::server::Connected;
@@ -90,26 +91,18 @@ pub struct Stream {
     outgoing: Arc<Mutex<Pipe>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn reset() -> io::Error {
     io::ErrorKind::ConnectionReset.into()
 }
 
 impl Network {
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        lock(&self.0)
-    }
-
     /// Changes a link. This also applies to what is on its way already.
     pub fn set(&self, from: usize, to: usize, link: Link) {
-        let mut guard = self.inner();
+        let mut guard = self.0.lock();
         let inner = &mut *guard;
         inner.links.insert((from, to), link);
         for pipe in &inner.pipes {
-            let mut pipe = lock(pipe);
+            let mut pipe = pipe.lock();
             if (pipe.from, pipe.to) == (from, to) {
                 pipe.busy = inner.now;
                 pipe.sent.iter_mut().for_each(|(due, _)| *due = (*due).min(inner.now + link.latency));
@@ -119,14 +112,14 @@ impl Network {
 
     /// The state of a link.
     pub fn link(&self, from: usize, to: usize) -> Link {
-        self.inner().links.get(&(from, to)).copied().unwrap_or_default()
+        self.0.lock().links.get(&(from, to)).copied().unwrap_or_default()
     }
 
     /// Loses all connections between two machines without a word to either. This is what a firewall does that forgets
     /// them. New ones can be opened.
     pub fn lose_connections(&self, one: usize, other: usize) {
-        for pipe in &self.inner().pipes {
-            let mut pipe = lock(pipe);
+        for pipe in &self.0.lock().pipes {
+            let mut pipe = pipe.lock();
             if [(one, other), (other, one)].contains(&(pipe.from, pipe.to)) {
                 pipe.lost = true;
                 pipe.sent.clear();
@@ -138,11 +131,11 @@ impl Network {
     /// them.
     pub fn listen(&self, machine: usize) -> mpsc::UnboundedReceiver<io::Result<Stream>> {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut inner = self.inner();
+        let mut inner = self.0.lock();
         inner.listeners.insert(machine, sender);
         let now = inner.now;
         for pipe in &inner.pipes {
-            let mut pipe = lock(pipe);
+            let mut pipe = pipe.lock();
             if pipe.from == machine {
                 pipe.send(now, Part::Reset);
             }
@@ -154,7 +147,7 @@ impl Network {
     pub async fn connect(&self, from: usize, machine: &'static Machine, to: usize) -> io::Result<Stream> {
         let (answer, answered) = oneshot::channel();
         {
-            let mut inner = self.inner();
+            let mut inner = self.0.lock();
             let due = inner.now + inner.link(from, to).latency + inner.link(to, from).latency;
             inner.calls.push(Call { from, to, machine, due, answer });
         }
@@ -164,12 +157,12 @@ impl Network {
     /// Turns a machine off. If `resets` is set, its kernel resets its connections. Otherwise the other ends hear
     /// nothing, as after a power cut.
     pub fn turn_off(&self, machine: usize, resets: bool) {
-        let mut inner = self.inner();
+        let mut inner = self.0.lock();
         inner.listeners.remove(&machine);
         let now = inner.now;
         inner.calls.retain(|call| call.from != machine);
         for pipe in &inner.pipes {
-            let mut pipe = lock(pipe);
+            let mut pipe = pipe.lock();
             if pipe.to == machine {
                 pipe.reset = true;
                 pipe.sent.clear();
@@ -181,7 +174,7 @@ impl Network {
 
     /// Moves the time on and delivers what has arrived by then.
     pub fn tick(&self, now: Duration, machines: &[&'static Machine]) {
-        let mut guard = self.inner();
+        let mut guard = self.0.lock();
         let inner = &mut *guard;
         inner.now = now;
         let is_cut = |links: &BTreeMap<(usize, usize), Link>, from, to| {
@@ -197,9 +190,9 @@ impl Network {
             let answer = inner.open(self, &call, machines[call.to]);
             answers.push((call.answer, answer));
         }
-        inner.pipes.retain(|pipe| Arc::strong_count(pipe) > 1 || !lock(pipe).sent.is_empty());
+        inner.pipes.retain(|pipe| Arc::strong_count(pipe) > 1 || !pipe.lock().sent.is_empty());
         for pipe in &inner.pipes {
-            let mut pipe = lock(pipe);
+            let mut pipe = pipe.lock();
             if !is_cut(&inner.links, pipe.from, pipe.to) {
                 pipe.deliver(now);
             }
@@ -287,7 +280,7 @@ impl Pipe {
 
 impl AsyncRead for Stream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let mut pipe = lock(&self.incoming);
+        let mut pipe = self.incoming.lock();
         let length = buf.remaining().min(pipe.arrived.len());
         if length > 0 {
             let bytes: Vec<u8> = pipe.arrived.drain(..length).collect();
@@ -316,11 +309,11 @@ impl AsyncWrite for Stream {
             // The simulation turns the machine off before anything waits for this.
             return Poll::Pending;
         }
-        if lock(&self.incoming).reset {
+        if self.incoming.lock().reset {
             return Poll::Ready(Err(reset()));
         }
-        let inner = self.network.inner();
-        let mut pipe = lock(&self.outgoing);
+        let inner = self.network.0.lock();
+        let mut pipe = self.outgoing.lock();
         let length = bytes.len().min(WINDOW.saturating_sub(pipe.unread));
         if length == 0 {
             pipe.writer = Some(cx.waker().clone());
@@ -350,8 +343,8 @@ impl Stream {
         if self.machine.is_dead() {
             return;
         }
-        let inner = self.network.inner();
-        let mut pipe = lock(&self.outgoing);
+        let inner = self.network.0.lock();
+        let mut pipe = self.outgoing.lock();
         let link = inner.link(pipe.from, pipe.to);
         let due = pipe.due(inner.now, link, 0);
         if !pipe.reset {

@@ -1,8 +1,9 @@
 //! Scripted fault scenarios.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::disk::{Death, Steps, Trouble};
 use crate::host::address;
@@ -27,12 +28,12 @@ fn the_installation_of_a_snapshot_may_end_at_any_step() {
                         .step_by(stride)
                         .find(|step| !ends_at(*trouble, *step))
                         .expect("the installation ends");
-                    steps.lock().expect("no thread panics").push((*trouble, count));
+                    steps.lock().push((*trouble, count));
                 }
             });
         }
     });
-    let steps = steps.into_inner().expect("no thread panics");
+    let steps = steps.into_inner();
     println!("{steps:?}");
     assert!(steps.iter().all(|(_, count)| *count > 10), "too few steps to show anything: {steps:?}");
 }

@@ -36,9 +36,9 @@ mod schedule;
 mod workload;
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use schedule::{Report, Schedule};
 
 fn number(name: &str, default: u64) -> u64 {
@@ -106,13 +106,13 @@ fn a_group_survives_random_trouble() {
                     done.fetch_add(report.done, Ordering::Relaxed);
                     if let Some(violation) = report.violation {
                         eprintln!("seed {seed}: {violation}");
-                        failed.lock().expect("no thread panics").push((seed, violation, report.log));
+                        failed.lock().push((seed, violation, report.log));
                     }
                 }
             });
         }
     });
-    let mut failed = failed.into_inner().expect("no thread panics");
+    let mut failed = failed.into_inner();
     println!(
         "{count} schedules from seed {first}: {} commands applied, {} schedules failed",
         done.into_inner(),

@@ -1,12 +1,13 @@
 //! The simulated clients, and the history of their calls.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_raft::{Node, ProposeError};
 use holdfast_statemachine::command::{Kubelet, PutNode};
 use holdfast_statemachine::{Action, Command, Source};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::dice::Dice;
 use crate::machine::Machine;
@@ -79,7 +80,7 @@ pub struct StaleRead {
 impl History {
     /// Locks the calls.
     pub fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! An endpoint and its connection.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
 use super::access::Access;
@@ -51,13 +52,13 @@ impl Target {
     }
 
     pub fn channel(&self, access: &Access) -> Channel {
-        let Channels { own, borrowed } = &mut *self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let Channels { own, borrowed } = &mut *self.channels.lock();
         let own = || own.get_or_insert_with(|| access.channel(&self.endpoint)).clone();
         borrowed.upgrade().map_or_else(own, Arc::unwrap_or_clone)
     }
 
     pub fn borrow_channel(&self, channel: &Arc<Channel>) {
         let channels = Channels { own: None, borrowed: Arc::downgrade(channel) };
-        *self.channels.lock().unwrap_or_else(PoisonError::into_inner) = channels;
+        *self.channels.lock() = channels;
     }
 }

@@ -1,9 +1,10 @@
 //! TLS client and server handshakes with reloadable certificates.
 
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::RwLock;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::ServerName;
@@ -66,7 +67,7 @@ impl Credentials {
             return Ok(false);
         }
         let current = Current::new(pem)?;
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = current;
+        *self.current.write() = current;
         Ok(true)
     }
 
@@ -120,7 +121,7 @@ impl Credentials {
     }
 
     fn current(&self) -> Current {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 }
 

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use holdfast_api::v1::{BgpConfig, BgpPeerStatus};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::peer::{self, Desired, Stop};
-use super::status::{Statuses, lock};
+use super::status::Statuses;
 
 /// It has a thread of its own, so that no work of the agent delays a KEEPALIVE. Only [`Speaker::stop`] blocks.
 #[derive(Clone)]
@@ -73,7 +74,7 @@ impl Speaker {
         self.desired.send_modify(|desired| {
             desired.stop.get_or_insert(restart.map_or(Stop::Withdraw, Stop::Restart));
         });
-        if let Some(thread) = lock(&self.thread).take() {
+        if let Some(thread) = self.thread.lock().take() {
             drop(thread.join());
         }
     }

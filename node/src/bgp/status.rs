@@ -1,9 +1,9 @@
 //! The state of each BGP peer, as the agent reports it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_api::v1::BgpPeerStatus;
+use parking_lot::Mutex;
 
 /// The states of RFC 4271, under its names. `Active` is for speakers that listen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,27 +28,23 @@ pub struct Statuses {
 
 impl Statuses {
     pub fn all(&self) -> Vec<BgpPeerStatus> {
-        lock(&self.peers).values().cloned().collect()
+        self.peers.lock().values().cloned().collect()
     }
 
     pub fn listen(&self, listener: Listener) {
-        lock(&self.listeners).push(listener);
+        self.listeners.lock().push(listener);
     }
 
     /// Sets the status of a peer, or removes it.
     pub fn set(&self, key: &PeerKey, status: Option<&BgpPeerStatus>) {
         let before = match status {
-            Some(status) => lock(&self.peers).insert(key.clone(), status.clone()),
-            None => lock(&self.peers).remove(key),
+            Some(status) => self.peers.lock().insert(key.clone(), status.clone()),
+            None => self.peers.lock().remove(key),
         };
         if before.as_ref() != status {
-            for listener in &*lock(&self.listeners) {
+            for listener in &*self.listeners.lock() {
                 listener();
             }
         }
     }
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

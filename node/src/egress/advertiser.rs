@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use holdfast_api::v1::{BgpConfig, BgpPeerStatus};
+use parking_lot::Mutex;
 use prost::Message;
 use tracing::warn;
 
@@ -148,7 +149,7 @@ impl Advertiser {
 
     /// Names the routed IPs that have their SNAT. Returns those that the kernel refuses, which are not advertised.
     pub fn host(&self, hosted: Placed, is_any_missing: bool) -> Vec<(IpAddr, io::Error)> {
-        let mut routes = lock(&self.routes);
+        let mut routes = self.routes.lock();
         routes.hosted = Some(hosted);
         let refused = routes.update(is_any_missing);
         if let Some(hosted) = &mut routes.hosted {
@@ -160,7 +161,7 @@ impl Advertiser {
 
     pub fn advertising(&mut self, now: Instant) -> Advertising {
         let peers = self.speaker.peers();
-        let hosted = lock(&self.routes).hosted.clone().unwrap_or_default();
+        let hosted = self.routes.lock().hosted.clone().unwrap_or_default();
         // The Node's own daemon may have the only session that the router takes.
         let needs_session = self.route_link.is_none() && !self.config.policy.is_empty();
         let faults = Family::BOTH.map(|family| {
@@ -218,10 +219,6 @@ impl Routes {
     }
 }
 
-fn lock(routes: &Mutex<Routes>) -> MutexGuard<'_, Routes> {
-    routes.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// `None` among the permits says that the hosted IPs have changed.
 fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
     let mut due = Instant::now() + IDLE;
@@ -230,7 +227,7 @@ fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
             Err(RecvTimeoutError::Disconnected) => break,
             first => first.ok(),
         };
-        let mut routes = lock(shared);
+        let mut routes = shared.lock();
         if let Some(permit) = first.into_iter().chain(permits.try_iter()).flatten().last() {
             routes.permit = permit;
         }
@@ -240,7 +237,7 @@ fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
         due = [routes.end(), routes.lifetimes.due(now)].into_iter().flatten().fold(now + IDLE, Instant::min);
     }
     // The kernel goes on forwarding for the rest of the last lease, which may be the restart lease.
-    let mut routes = lock(shared);
+    let mut routes = shared.lock();
     routes.update(true);
     routes.speaker.stop(routes.end().map(|end| end.saturating_duration_since(Instant::now())));
 }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use holdfast_api::v1;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -77,7 +77,7 @@ impl Default for State {
 
 impl State {
     pub(super) fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readings.lock()
     }
 
     pub(super) fn time<T>(&self, step: &'static str, work: impl FnOnce() -> T) -> T {

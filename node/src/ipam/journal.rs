@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use holdfast_cni::{Add, Address, AttachmentId, Directory, Record, has_namespace};
+use parking_lot::Mutex;
 
 use crate::files::{self, at};
 
@@ -71,24 +71,24 @@ impl Journal {
     }
 
     pub fn begin<'a>(&'a self, add: &'a Add) -> Adding<'a> {
-        self.state().adding.push(add.id.clone());
+        self.state.lock().adding.push(add.id.clone());
         Adding { journal: self, add, sees_netns: has_namespace(&add.netns) == Some(true) }
     }
 
     pub fn counts(&self) -> Counts {
-        let state = self.state();
+        let state = self.state.lock();
         let recorded = state.records.values().filter(|record| record.recorded).count();
         Counts { all: state.records.len(), recorded, refused: state.refused.len(), adding: state.adding.len() }
     }
 
     /// The attachments that the controller is known to have recorded.
     pub fn recorded(&self) -> BTreeSet<AttachmentId> {
-        self.state().records.iter().filter(|(_, record)| record.recorded).map(|(id, _)| id.clone()).collect()
+        self.state.lock().records.iter().filter(|(_, record)| record.recorded).map(|(id, _)| id.clone()).collect()
     }
 
     /// The listed attachments whose interface has been added again with other addresses. A restored ledger has such.
     pub fn outdated(&self, listed: &[Record]) -> Vec<AttachmentId> {
-        let state = self.state();
+        let state = self.state.lock();
         let ips = |record: &Record| record.addresses.iter().map(|it| it.address.addr()).collect::<BTreeSet<_>>();
         let differs =
             |it: &&Record| state.records.get(&it.add.id).is_some_and(|own| own.recorded && ips(own) != ips(it));
@@ -99,7 +99,7 @@ impl Journal {
     ///
     /// What only the ledger has is copied and not ended, because its sandbox may run although the journal was lost.
     pub fn compare(&self, mut expected: BTreeSet<AttachmentId>, listed: Vec<Record>) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.refused.clear();
         for record in listed {
             let id = &record.add.id;
@@ -117,7 +117,7 @@ impl Journal {
         let ended = self.directory.ended()?;
         // A namespace that exists counts for more than the boot's id, which somebody may have deleted.
         let is_gone = |record: &Record| !has_namespace(&record.add.netns).unwrap_or(record.boot == self.boot);
-        let records: Vec<Record> = self.state().records.values().cloned().collect();
+        let records: Vec<Record> = self.state.lock().records.values().cloned().collect();
         let gone = records.into_iter().filter(is_gone).map(|record| record.add.id).filter(|id| !ended.contains(id));
         gone.map(|id| self.directory.end(&id).map(|()| id)).collect()
     }
@@ -125,23 +125,23 @@ impl Journal {
     /// The existing attachments that must still be reported to the controller.
     pub fn untold(&self) -> io::Result<Vec<Record>> {
         let ended = self.directory.ended()?;
-        Ok(self.state().untold(&ended).cloned().collect())
+        Ok(self.state.lock().untold(&ended).cloned().collect())
     }
 
     /// Marks an attachment as recorded by the controller.
     pub fn confirm(&self, id: &AttachmentId) -> io::Result<()> {
-        self.mark(&mut self.state(), id, true)
+        self.mark(&mut self.state.lock(), id, true)
     }
 
     /// Marks an attachment as refused by the controller. It is reported again after the next list.
     pub fn refuse(&self, id: &AttachmentId) {
-        self.state().refused.insert(id.clone());
+        self.state.lock().refused.insert(id.clone());
     }
 
     /// Removes the records of at most `limit` spooled attachments. Their release may then be reported.
     pub fn give_up(&self, limit: usize) -> io::Result<Vec<AttachmentId>> {
         let ended = self.directory.ended()?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let has_heir = |record: &Record| state.untold(&ended).any(|heir| heir.add.is_like(&record.add));
         let is_due = |id: &&AttachmentId| !state.adding.contains(id) && !state.records.get(id).is_some_and(has_heir);
         let due: Vec<AttachmentId> = ended.iter().filter(is_due).take(limit).cloned().collect();
@@ -166,7 +166,7 @@ impl Journal {
 
     /// Makes new records durable, so that their Pods can restart after a power cut without the controller.
     pub fn sync(&self) -> io::Result<()> {
-        let (unsynced, folder) = (std::mem::take(&mut self.state().unsynced), self.directory.journal());
+        let (unsynced, folder) = (std::mem::take(&mut self.state.lock().unsynced), self.directory.journal());
         for id in &unsynced {
             File::open(folder.join(id.to_string()))?.sync_all()?;
         }
@@ -189,10 +189,6 @@ impl Journal {
         state.records.insert(record.add.id.clone(), record);
         Ok(())
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Adding<'_> {
@@ -203,14 +199,14 @@ impl Adding<'_> {
 
     /// Records the controller's response.
     pub fn record(&self, addresses: Vec<Address>, pod_uid: &str) -> io::Result<()> {
-        self.write(&mut self.journal.state(), addresses, pod_uid, true)
+        self.write(&mut self.journal.state.lock(), addresses, pod_uid, true)
     }
 
     /// Answers with the addresses of an earlier sandbox of the Pod, if the ledger still has one.
     ///
     /// An ADD without a UID is like no record, because it may be for the next Pod of that name.
     pub fn inherit(&self) -> io::Result<Option<Vec<Address>>> {
-        let mut state = self.journal.state();
+        let mut state = self.journal.state.lock();
         let earlier = state.records.values().find(|record| record.recorded && record.add.is_like(self.add));
         let Some(addresses) = earlier.map(|record| record.addresses.clone()) else { return Ok(None) };
         match state.records.get(&self.add.id) {
@@ -229,7 +225,7 @@ impl Adding<'_> {
 
 impl Drop for Adding<'_> {
     fn drop(&mut self) {
-        let adding = &mut self.journal.state().adding;
+        let adding = &mut self.journal.state.lock().adding;
         if let Some(at) = adding.iter().position(|id| *id == self.add.id) {
             adding.swap_remove(at);
         }

@@ -1,9 +1,9 @@
 //! The digests of a replica's ledger at recent log indexes.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::store::KindDigests;
+use parking_lot::Mutex;
 
 /// The digest is kept at every entry whose index is a multiple of this. Replicas that apply entries all the time are
 /// seldom at the same one, so they are compared at these.
@@ -35,7 +35,7 @@ impl Checkpoints {
     /// An entry was applied, and the ledger has this digest with these parts.
     pub(crate) fn applied(&self, index: u64, digest: u128, kinds: KindDigests) {
         let checkpoint = Checkpoint { index, digest, kinds };
-        let mut kept = self.lock();
+        let mut kept = self.0.lock();
         if index.is_multiple_of(EVERY) {
             if kept.regular.len() == KEPT {
                 kept.regular.pop_front();
@@ -47,18 +47,14 @@ impl Checkpoints {
 
     /// All digests, by index.
     pub(crate) fn all(&self) -> BTreeMap<u64, u128> {
-        self.lock().iter().map(|checkpoint| (checkpoint.index, checkpoint.digest)).collect()
+        self.0.lock().iter().map(|checkpoint| (checkpoint.index, checkpoint.digest)).collect()
     }
 
     /// The digest at an entry, and its parts.
     pub(super) fn at(&self, index: u64) -> Option<(u128, KindDigests)> {
-        let kept = self.lock();
+        let kept = self.0.lock();
         let found = kept.iter().find(|checkpoint| checkpoint.index == index)?;
         Some((found.digest, found.kinds.clone()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

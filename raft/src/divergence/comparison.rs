@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use futures::future::join_all;
 use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::Store;
@@ -71,7 +72,7 @@ impl Comparison {
         }
         for node in differing {
             self.announce(node, "").await;
-            let rows = self.lock().entry(node).or_default().clone();
+            let rows = self.diverged.lock().entry(node).or_default().clone();
             if node != self.node {
                 let (digest, kinds) = (wire::digest(digest), wire::kind_digests(&kinds));
                 let rows = rows.unwrap_or_default();
@@ -105,7 +106,7 @@ impl Comparison {
                     continue;
                 }
                 self.announce(member.node, &rows).await;
-                self.lock().insert(member.node, Some(rows.clone()));
+                self.diverged.lock().insert(member.node, Some(rows.clone()));
                 if member.node != self.node {
                     let request = pb::DiffersRequest { index: compared.index, rows, ..pb::DiffersRequest::default() };
                     self.tell(member.node, request).await;
@@ -143,7 +144,7 @@ impl Comparison {
 
     /// Whether this replica has learned since its start that a member differs from the majority.
     pub(crate) fn has_diverged(&self, node: NodeId) -> bool {
-        self.lock().contains_key(&node)
+        self.diverged.lock().contains_key(&node)
     }
 
     /// Notifies the other members of one that is newly found to differ. That one stops and cannot report it, and it may
@@ -168,7 +169,7 @@ impl Comparison {
 
     /// Notes that the leader has found another member to differ. `rows` says how, or is empty.
     pub(crate) fn note_diverged(&self, node: NodeId, rows: String) {
-        self.lock().entry(node).or_insert((!rows.is_empty()).then_some(rows));
+        self.diverged.lock().entry(node).or_insert((!rows.is_empty()).then_some(rows));
     }
 
     /// Compares this replica's ledger with the majority's digest at an entry, and stops if they differ. `kinds` are
@@ -213,11 +214,7 @@ impl Comparison {
     }
 
     fn difference(&self, node: NodeId) -> Option<String> {
-        self.lock().get(&node)?.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<String>>> {
-        self.diverged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.diverged.lock().get(&node)?.clone()
     }
 }
 

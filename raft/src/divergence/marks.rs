@@ -1,8 +1,9 @@
 //! This replica's ledger rows as of the latest comparison mark in the log.
 
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use holdfast_statemachine::store::{RowDigests, SnapshotScan};
 
 /// How long the rows of a mark can be asked for. They take memory until then.
@@ -31,13 +32,13 @@ impl Marks {
     /// A mark was applied, and this scan began there.
     pub(crate) fn applied(&self, index: u64, scan: SnapshotScan) {
         let read = move || RowDigests::read(scan).map(Arc::new).map_err(|error| error.to_string());
-        *self.lock() = Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
+        *self.latest.lock() = Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
     }
 
     /// The rows at a mark that is applied.
     pub(super) async fn rows(&self, index: u64) -> Rows {
         let turn = self.reading.clone().lock_owned().await;
-        let rows = self.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
+        let rows = self.latest.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
         let rows = rows.ok_or_else(|| format!("the replica no longer has its rows as of entry {index}"))?;
         let read = tokio::task::spawn_blocking(move || {
             // The scan goes on when its caller gives up.
@@ -49,10 +50,6 @@ impl Marks {
 
     /// Forgets a mark that is too old.
     pub(super) fn expire(&self) {
-        self.lock().take_if(|mark| mark.applied.elapsed() > KEPT);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Mark>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock().take_if(|mark| mark.applied.elapsed() > KEPT);
     }
 }

@@ -1,7 +1,8 @@
 //! A follower's view of its leader: the last contact, the leader's clock, and the staleness bound of local reads.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::time::deadline::millis;
 
@@ -65,17 +66,17 @@ impl LeaderTime {
 impl LeaderContact {
     /// This replica answered a leader as its follower.
     pub(crate) fn follow(&self, now: Instant) {
-        self.lock().followed = Some(now);
+        self.known.lock().followed = Some(now);
     }
 
     /// When this replica last answered a leader as its follower.
     pub(crate) fn last_followed(&self) -> Option<Instant> {
-        self.lock().followed
+        self.known.lock().followed
     }
 
     /// Notes what the clock of the leader that this replica follows showed.
     pub(crate) fn set_leader_time(&self, leader_time: LeaderTime) {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         if known.leader_time.is_none_or(|known| leader_time.replaces(&known)) {
             known.leader_time = Some(leader_time);
         }
@@ -83,7 +84,7 @@ impl LeaderContact {
 
     /// The clock of the leader that this replica follows.
     pub(crate) fn leader_time(&self) -> Option<LeaderTime> {
-        self.lock().leader_time
+        self.known.lock().leader_time
     }
 
     /// What the clock of this process shows, in milliseconds. Every answer to a leader carries it, and the leader repeats
@@ -104,20 +105,16 @@ impl LeaderContact {
     /// `answered`. `applied` is the last entry applied here.
     pub(crate) fn set_leader_applied(&self, index: u64, answered: u64, applied: Option<u64>) {
         if let Some(since) = self.time_of(answered) {
-            self.lock().set_leader_applied(index, since, applied);
+            self.known.lock().set_leader_applied(index, since, applied);
         }
     }
 
     /// How old a read here may be: all that was acknowledged before that is applied. `None` if nothing is known since the
     /// start.
     pub(crate) fn staleness(&self, applied: Option<u64>, now: Instant) -> Option<Duration> {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         known.set_applied(applied);
         known.up_to_date.map(|since| now.saturating_duration_since(since))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -38,6 +38,7 @@ const READ_BUFFER_BYTES: usize = 1 << 20;
 /// The vote and the entries of a replica, on disk. All clones are one log.
 #[derive(Clone, Debug)]
 pub struct LogStore {
+    /// std's lock, because it poisons: a log that a panic left half-changed must not be used again.
     log: Arc<RwLock<RaftLog<LogTypes>>>,
     dir: PathBuf,
     /// The file whose presence says that this log was used; see [`LogStore::open`].

@@ -4,12 +4,13 @@
 //! term, or from before a restart, may be stale.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::rules::{NEWEST, Rules};
 use holdfast_statemachine::{Action, Command, Source, Store};
+use parking_lot::Mutex;
 
 use super::rollback_window::RollbackWindow;
 use super::survey::MemberReport;
@@ -26,17 +27,17 @@ impl MemberBuilds {
     /// Notes what a round found.
     pub(crate) fn set(&self, reports: &BTreeMap<NodeId, MemberReport>) {
         let build = |(node, report): (&NodeId, &MemberReport)| (*node, (report.name.clone(), report.build.clone()));
-        *self.lock() = reports.iter().map(build).collect();
+        *self.0.lock() = reports.iter().map(build).collect();
     }
 
     /// A member's build, if it said so.
     pub(crate) fn get(&self, node: NodeId) -> Option<Build> {
-        self.lock().get(&node)?.1.clone()
+        self.0.lock().get(&node)?.1.clone()
     }
 
     /// The status of the cluster version. `hold` is the operator's setting; 0 means that there is none.
     pub(crate) fn rules_status(&self, in_force: Rules, hold: Rules, window: &RollbackWindow) -> RulesStatus {
-        let builds = self.lock();
+        let builds = self.0.lock();
         let known = builds.values().map(|(name, build)| (name, build.as_ref().map(|build| build.rules)));
         let mut held_back = held_back(in_force, hold, known);
         if hold == 0 && !builds.is_empty() {
@@ -44,10 +45,6 @@ impl MemberBuilds {
             held_back.extend(remaining.map(|remaining| HeldBack::RollbackWindow { remaining }));
         }
         RulesStatus { in_force, known: NEWEST, held_back }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Option<Build>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

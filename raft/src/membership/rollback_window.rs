@@ -3,10 +3,10 @@
 //! Each replica counts from when it first saw, as the leader, that all members support a version. Nothing is stored,
 //! because the previous release would not reset it in a rollback. So a restart or an election only extends the window.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::rules::Rules;
+use parking_lot::Mutex;
 
 /// If a member does not answer for this long, or another replica leads, it may have crashed or been rolled back.
 const GAP_MAX: Duration = Duration::from_mins(1);
@@ -32,19 +32,15 @@ impl RollbackWindow {
 
     /// Records the newest version that all members support. The window starts again after a change or a gap.
     pub(crate) fn record_support(&self, version: Rules, now: Instant) {
-        let mut supported = self.lock();
+        let mut supported = self.supported.lock();
         let first = supported.filter(|it| it.version == version && now <= it.last + GAP_MAX).map_or(now, |it| it.first);
         *supported = Some(Support { version, first, last: now });
     }
 
     /// The time until a version above `current` may be activated, or `None` if none is waiting.
     pub(crate) fn remaining(&self, current: Rules, now: Instant) -> Option<Duration> {
-        let since = self.lock().filter(|it| it.version > current)?.first;
+        let since = self.supported.lock().filter(|it| it.version > current)?.first;
         Some(self.length.saturating_sub(now - since)).filter(|it| !it.is_zero())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Support>> {
-        self.supported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use holdfast_api::client::{never_sent, with_causes};
 use holdfast_api::connection::Connect;
 #[cfg(doc)]
@@ -92,7 +93,7 @@ impl Peers {
     }
 
     fn client(&self, address: &str, of: Use) -> Result<PeerClient<Channel>, Status> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let key = (address.to_owned(), of);
         let channel = if let Some(channel) = channels.get(&key) {
             channel.clone()

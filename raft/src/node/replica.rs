@@ -1,11 +1,12 @@
 //! A replica: its files, opened at startup, and the components that run once it is a cluster member.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use holdfast_statemachine::Store;
 use holdfast_statemachine::store::Options;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::running::Running;
@@ -192,7 +193,7 @@ impl Replica {
 
     /// Returns the state machine once.
     pub(crate) fn take_machine(&self) -> Option<StateMachine> {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.machine.lock().take()
     }
 }
 

@@ -184,7 +184,7 @@ impl Startup<'_> {
         };
         Comparison {
             rows,
-            diverged: std::sync::Mutex::default(),
+            diverged: parking_lot::Mutex::default(),
             telemetry: replica.telemetry.clone(),
             checkpoints: replica.checkpoints.clone(),
             members: self.members.clone(),

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::snapshot::{self, SnapshotInfo};
 use holdfast_statemachine::store::{StoreError, first_format};
+use parking_lot::Mutex;
 
 use crate::error::Error;
 use crate::storage::applied::Position;
@@ -56,7 +56,7 @@ impl SnapshotDir {
 
     /// The newest snapshot.
     pub(crate) fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
-        self.lock().clone()
+        self.newest.lock().clone()
     }
 
     /// Whether a snapshot one and a half times as long as the newest leaves half of the watermark free.
@@ -87,12 +87,12 @@ impl SnapshotDir {
         applied: Option<u64>,
     ) -> Result<SnapshotFile, Error> {
         let path = self.dir.join(format!("{}.{WHOLE}", meta.snapshot_id));
-        let _keeping = self.keeping.lock().unwrap_or_else(PoisonError::into_inner);
+        let _keeping = self.keeping.lock();
         std::fs::rename(&part.path, &path).map_err(Error::io("rename", &part.path))?;
         sync_parent(&path).map_err(Error::io("sync", &self.dir))?;
         let file = SnapshotFile { path };
         if self.newest().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
-            *self.lock() = Some((meta.clone(), file.clone()));
+            *self.newest.lock() = Some((meta.clone(), file.clone()));
         }
         let (whole, broken) = (self.with_extension(WHOLE)?, self.with_extension(BROKEN)?);
         let superseded = whole.iter().rev().skip(self.keep).filter(|old| index_of(old) <= applied);
@@ -115,10 +115,6 @@ impl SnapshotDir {
         let mut files = list(&self.dir)?;
         files.retain(|path| path.extension().is_some_and(|extension| extension == wanted));
         Ok(files)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(SnapshotMeta, SnapshotFile)>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::types::NodeId;
 
@@ -47,7 +48,7 @@ impl Transfers {
     /// Begins to send a snapshot to a replica.
     pub(crate) fn begin(&self, to: NodeId, last_index: u64) -> InProgress<'_> {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
-        self.all().insert(to, Transfer { number, reached: last_index, ended: None });
+        self.all.lock().insert(to, Transfer { number, reached: last_index, ended: None });
         InProgress { transfers: self, to, number }
     }
 
@@ -62,7 +63,7 @@ impl Transfers {
         matched: impl Fn(NodeId) -> Option<u64>,
         now: Instant,
     ) -> Option<u64> {
-        let mut all = self.all();
+        let mut all = self.all.lock();
         all.retain(|node, transfer| {
             let Some(closest) = &mut transfer.ended else { return true };
             transfer.reached = transfer.reached.max(matched(*node).unwrap_or(0));
@@ -74,15 +75,11 @@ impl Transfers {
         });
         all.values().map(|transfer| transfer.reached).min()
     }
-
-    fn all(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeId, Transfer>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        let mut all = self.transfers.all();
+        let mut all = self.transfers.all.lock();
         if let Some(transfer) = all.get_mut(&self.to).filter(|transfer| transfer.number == self.number) {
             transfer.ended = Some(Closest { missing: u64::MAX, at: Instant::now() });
         }

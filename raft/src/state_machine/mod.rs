@@ -5,7 +5,7 @@
 pub(crate) mod store_writer;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_statemachine::rules;
@@ -13,6 +13,7 @@ use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{self as ledger, Millis, Store};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, Snapshot, StorageIOError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::divergence::{Checkpoints, Marks};
@@ -30,6 +31,7 @@ pub struct StateMachine {
     store: Arc<Store>,
     snapshots: Arc<SnapshotDir>,
     /// Never contended, because openraft waits for each call.
+    /// Using the applier after a panic is safe, because the store then refuses all writes.
     applier: Arc<Mutex<Applier>>,
 }
 
@@ -73,32 +75,23 @@ impl StateMachine {
 
     /// How far the ledger has applied the log, whenever that changes.
     pub(crate) fn applied(&self) -> watch::Receiver<Applied> {
-        self.applier().applied.subscribe()
+        self.applier.lock().applied.subscribe()
     }
 
     /// The digests of the ledger at some entries since the start.
     pub(crate) fn checkpoints(&self) -> Arc<Checkpoints> {
-        self.applier().checkpoints.clone()
+        self.applier.lock().checkpoints.clone()
     }
 
     /// What it reports to. The other parts of its replica report to the same.
     pub(crate) fn telemetry(&self) -> Arc<Telemetry> {
-        self.applier().telemetry.clone()
+        self.applier.lock().telemetry.clone()
     }
 
     /// The rows at the latest mark in the log.
     pub(crate) fn marks(&self) -> Arc<Marks> {
-        self.applier().marks.clone()
+        self.applier.lock().marks.clone()
     }
-
-    fn applier(&self) -> MutexGuard<'_, Applier> {
-        lock(&self.applier)
-    }
-}
-
-fn lock(applier: &Mutex<Applier>) -> MutexGuard<'_, Applier> {
-    // Using the applier after a panic is safe, because the store then refuses all writes.
-    applier.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Applier {
@@ -182,7 +175,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        let applier = self.applier();
+        let applier = self.applier.lock();
         Ok((applier.position.applied, applier.position.membership.clone()))
     }
 
@@ -195,7 +188,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let applier = self.applier.clone();
         // A large entry would block the runtime's other tasks for too long.
         let working = tokio::task::spawn_blocking(move || {
-            let mut applier = lock(&applier);
+            let mut applier = applier.lock();
             let replies = entries.into_iter().map(|entry| applier.apply_entry(entry)).collect::<Result<Vec<_>, _>>()?;
             applier.announce();
             Ok(replies)
@@ -222,7 +215,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
         let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;
         installed.map_err(|error| failed(Error::store("the leader's snapshot", error)))?;
-        let mut applier = self.applier();
+        let mut applier = self.applier.lock();
         applier.telemetry.metrics.snapshot_install.observe(began.elapsed().as_secs_f64());
         applier.position = Position::decode(self.store.position().as_deref()).map_err(failed)?;
         tracing::info!(index = applier.position.applied.map(|id| id.index), "installed a snapshot");

@@ -4,11 +4,11 @@
 //! every trace. Traces are never written to the Raft log.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use opentelemetry::trace::{Span, SpanBuilder, SpanContext, TraceContextExt};
 use opentelemetry::{Context, KeyValue, global};
+use parking_lot::Mutex;
 use tonic::Request;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 
@@ -51,7 +51,7 @@ pub(crate) struct TracedEntries(Mutex<BTreeMap<u64, (Traces, Instant)>>);
 impl TracedEntries {
     /// Notes an entry that is appended now. It may take the place of one that was never committed.
     pub(crate) fn appended(&self, index: u64, traces: &Traces) {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         if traces.0.is_empty() {
             entries.remove(&index);
             return;
@@ -64,7 +64,7 @@ impl TracedEntries {
 
     /// The traces of an entry, and when it was appended.
     pub(crate) fn get(&self, index: u64) -> Option<(Traces, Instant)> {
-        self.lock().get(&index).cloned()
+        self.0.lock().get(&index).cloned()
     }
 
     /// Adds a step that has just ended to the traces of an entry. Without `began`, it began with the append.
@@ -73,10 +73,6 @@ impl TracedEntries {
             let attribute = KeyValue::new("holdfast.index", index.cast_signed());
             traces.record(step, began.unwrap_or(appended).elapsed(), &attribute);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (Traces, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use crate::types::{Membership, NodeId};
 
@@ -36,43 +37,43 @@ impl LeaderLease {
     /// A leader without a quorum may still be heard by some replicas, which then vote for no other. If they are needed
     /// for another quorum, nobody could lead for as long as this lasts.
     pub(crate) fn fall_silent(&self, term: u64, until: Instant) {
-        *self.silent.lock().unwrap_or_else(PoisonError::into_inner) = Some((term, until));
+        *self.silent.lock() = Some((term, until));
     }
 
     /// Whether this replica sends no appends of this term now. If it is elected again, it leads a newer term and sends.
     pub(crate) fn is_silent(&self, term: u64, now: Instant) -> bool {
-        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent = self.silent.lock();
         silent.is_some_and(|(of_term, until)| of_term == term && now < until)
     }
 
     /// Whether any replica has answered an append of this term that was sent since then.
     pub(crate) fn is_heard(&self, term: u64, since: Instant) -> bool {
-        let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = self.newest.lock();
         newest.values().any(|(of_term, sent)| *of_term == term && *sent >= since)
     }
 
     /// A replica answered an append that was sent at this time, as a follower of this term's leader.
     pub(crate) fn answered(&self, node: NodeId, term: u64, sent: Instant) {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         let known = newest.entry(node).or_insert((term, sent));
         *known = (*known).max((term, sent));
     }
 
     /// A replica answered, and its clock showed this.
     pub(crate) fn set_clock(&self, node: NodeId, clock: u64) {
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner).insert(node, clock);
+        self.clocks.lock().insert(node, clock);
     }
 
     /// What the clock of a replica showed when it last answered; `None` if it never did.
     pub(crate) fn clock(&self, node: NodeId) -> Option<u64> {
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+        self.clocks.lock().get(&node).copied()
     }
 
     /// When the lease for a term was last renewed: the sending time of the newest append that a quorum has answered.
     /// This replica, `me`, counts for the quorum. While the voters are being changed, a quorum of both sets has to
     /// answer. `None` if no quorum has answered yet.
     pub(crate) fn renewed(&self, me: NodeId, term: u64, membership: &Membership, now: Instant) -> Option<Instant> {
-        let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = self.newest.lock();
         let counts = term > self.given_up.load(Ordering::Acquire);
         let answered = |voter: &NodeId| {
             let sent = newest.get(voter).filter(|(of_term, _)| counts && *of_term == term).map(|(_, sent)| *sent);

@@ -1,8 +1,9 @@
 //! The archive's progress, for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
+
+use parking_lot::Mutex;
 
 /// How the archive keeps up. Only the leader writes to the archive, so only its figures change.
 #[derive(Debug, Default)]
@@ -14,7 +15,7 @@ pub struct Progress {
 impl Progress {
     /// When this replica last knew the archive to be up to date; `None` if it never did since its start.
     pub fn last_success(&self) -> Option<SystemTime> {
-        *self.last_success.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.last_success.lock()
     }
 
     /// How many attempts to bring the archive up to date have failed.
@@ -23,7 +24,7 @@ impl Progress {
     }
 
     pub(super) fn succeeded(&self) {
-        *self.last_success.lock().unwrap_or_else(PoisonError::into_inner) = Some(SystemTime::now());
+        *self.last_success.lock() = Some(SystemTime::now());
     }
 
     pub(super) fn failed(&self) {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use super::batch::StagedBatch;
 use super::error::StoreError;
 use super::feed::Bounds;
-use super::locks::{exclusive, lock, shared};
 use super::{Store, index};
 use crate::{Applied, Entry, Ledger};
 
@@ -49,7 +48,7 @@ impl Store {
         change: impl FnOnce(&mut Ledger) -> Applied,
         bounds: impl FnOnce(&Ledger) -> Bounds,
     ) -> Result<Applied, StoreError> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let writer = &mut *writer;
         writer.begin()?;
         let applied = self.exclusively(|ledger| {
@@ -57,33 +56,33 @@ impl Store {
             if self.previewing.load(Ordering::Acquire) { Err(StoreError::Failed) } else { Ok(change(ledger)) }
         })?;
         let bounds = {
-            let ledger = shared(&self.ledger);
+            let ledger = self.ledger.read();
             writer.encode_rows(&ledger, &applied)?;
             bounds(&ledger)
         };
         let mut meta = self.meta();
         let before = meta.history;
         meta.position = Some(position.to_vec());
-        meta.rules = shared(&self.ledger).tables().clock().rules;
-        let disk = shared(&self.disk);
-        let views = lock(&self.views);
+        meta.rules = self.ledger.read().tables().clock().rules;
+        let disk = self.disk.read();
+        let views = self.views.lock();
         let mut staged = StagedBatch::new(&disk, &views);
         writer.stage_rows(&mut staged, &mut meta)?;
         writer.feed.put(&mut staged, &applied.changes, &mut meta)?;
-        let mut audit = exclusive(&self.trail);
+        let mut audit = self.trail.write();
         let lost = writer.feed.trim(&mut staged, &mut audit, &mut meta, bounds, before.next)?;
-        index::write(&mut staged, &shared(&self.tail), &writer.feed.found, before, &mut meta)?;
+        index::write(&mut staged, &self.tail.read(), &writer.feed.found, before, &mut meta)?;
         staged.commit(&meta, &mut writer.buffer)?;
         drop(audit);
         self.has_trim_backlog.store(writer.feed.has_trim_backlog, Ordering::Relaxed);
         self.trimmed.fetch_add(lost, Ordering::Relaxed);
         {
-            let mut tail = exclusive(&self.tail);
+            let mut tail = self.tail.write();
             tail.extend_from_slice(&writer.feed.found);
             let covered = tail.partition_point(|(_, revision)| *revision < meta.indexed);
             tail.drain(..covered);
         }
-        *exclusive(&self.meta) = meta;
+        *self.meta.write() = meta;
         writer.end();
         Ok(applied)
     }

@@ -1,14 +1,14 @@
 //! The atomic write batch of one log entry.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use sled::IVec;
 
 use super::chunks::Writes;
 use super::disk::{Disk, PART_BYTES, parts};
 use super::error::StoreError;
 use super::key::{META, part_key};
-use super::locks::lock;
 use super::meta::Meta;
 use super::view::View;
 use crate::codec::{self, CodecError, Kind};
@@ -82,7 +82,7 @@ impl<'a> StagedBatch<'a> {
         buffer.clear();
         codec::encode_into(Kind::Meta, meta, buffer).map_err(unwritable(&"the store's metadata"))?;
         self.batch.insert(META.into(), Some(buffer[..].into()));
-        let mut views: Vec<_> = self.views.iter().map(|view| lock(view)).collect();
+        let mut views: Vec<_> = self.views.iter().map(|view| view.lock()).collect();
         for view in &mut views {
             view.note(&self.old);
         }

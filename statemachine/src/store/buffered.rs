@@ -4,13 +4,12 @@
 //! a small entry itself. Readers see the pending writes as if sled had them.
 
 use std::ops::RangeBounds;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use sled::{IVec, Tree};
 
 use super::chunks::{Chunks, Item, Iter, Writes};
 use super::error::StoreError;
-use super::locks::lock;
 
 /// Pending writes go to sled at the latest when their keys and values have this many bytes.
 const PENDING_BYTES: usize = 256 << 10;
@@ -35,7 +34,7 @@ impl BufferedTree {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<IVec>, StoreError> {
-        let pending = lock(&self.pending).writes.get(key).cloned();
+        let pending = self.pending.lock().writes.get(key).cloned();
         pending.map_or_else(|| self.chunks.get(key), Ok)
     }
 
@@ -63,7 +62,7 @@ impl BufferedTree {
     pub(crate) fn last_appended(&self, first: &[u8], last: &[u8]) -> Result<Option<Item>, StoreError> {
         let is_wanted = |key: &IVec| key.len() == last.len();
         {
-            let pending = lock(&self.pending);
+            let pending = self.pending.lock();
             let mut writes = pending.writes.range(IVec::from(first)..=IVec::from(last));
             if let Some((key, Some(value))) = writes.rfind(|(key, value)| value.is_some() && is_wanted(key)) {
                 return Ok(Some((key.clone(), value.clone())));
@@ -75,7 +74,7 @@ impl BufferedTree {
 
     /// Makes writes that a crash leaves whole or not at all, and never without the earlier ones.
     pub(crate) fn write(&self, writes: Writes) -> Result<(), StoreError> {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         for (key, value) in writes {
             pending.bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
             pending.writes.insert(key, value);
@@ -85,7 +84,7 @@ impl BufferedTree {
 
     /// Hands the pending writes to sled. If that fails they stay pending, so the next caller fails too.
     pub(crate) fn write_pending(&self) -> Result<(), StoreError> {
-        self.hand_over(&mut lock(&self.pending))
+        self.hand_over(&mut self.pending.lock())
     }
 
     fn hand_over(&self, pending: &mut Pending) -> Result<(), StoreError> {

@@ -11,7 +11,6 @@ use super::Store;
 use super::disk::Disk;
 use super::error::StoreError;
 use super::kind_digests::KindDigests;
-use super::locks::{exclusive, lock, shared};
 use super::open::{is_damage, remove};
 use crate::kinds::KINDS;
 
@@ -41,9 +40,9 @@ impl Store {
         }
         remove(copy)?;
         let written = {
-            let writer = lock(&self.writer);
+            let writer = self.writer.lock();
             // A reader may make sled write, too.
-            let disk = exclusive(&self.disk);
+            let disk = self.disk.write();
             disk.flush()?;
             copy_files(disk.path(), copy)?;
             writer.kinds.clone()
@@ -54,7 +53,7 @@ impl Store {
 
     /// Copies the files while entries go on. Returns whether the copy is sound, and has everything that was written before.
     fn copy_while_written(&self, copy: &Path) -> Result<bool, StoreError> {
-        let disk = shared(&self.disk);
+        let disk = self.disk.read();
         let before = self.meta();
         disk.flush()?;
         forget_cached(disk.path())?;
@@ -67,7 +66,7 @@ impl Store {
 
     /// How many bytes the files have.
     pub fn disk_bytes(&self) -> Result<u64, StoreError> {
-        shared(&self.disk).size()
+        self.disk.read().size()
     }
 }
 

@@ -8,7 +8,6 @@ use std::ops::Bound;
 use super::disk::Disk;
 use super::error::StoreError;
 use super::interval::{Edge, Interval, Slot, Subject, Whose};
-use super::locks::shared;
 use super::meta::Extent;
 use super::trail::Record;
 use super::{Store, index};
@@ -124,7 +123,7 @@ impl Store {
     /// the latest, or one that this replica has yet to reach. [`StoreError::TooOld`] if the first of them is no longer
     /// kept.
     pub fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, StoreError> {
-        changes(&shared(&self.disk), self.history_extent(), after, limit)
+        changes(&self.disk.read(), self.history_extent(), after, limit)
     }
 
     /// Who held an address, which Node hosted it and where it was attached, the latest first.
@@ -160,7 +159,7 @@ impl Store {
         }
         let (found, open, orphans, lasting) = Default::default();
         let mut pairing = Pairing { search, found, open, orphans, lasting };
-        let disk = shared(&self.disk);
+        let disk = self.disk.read();
         let (mut block, mut reached) = (Vec::<Change>::new(), self.history_extent().next);
         for revision in self.found(&disk, whose.hash())?.into_iter().rev() {
             if pairing.is_full() {
@@ -187,7 +186,7 @@ impl Store {
         // The tail comes before the stored runs. So a pair that moves from here to there meanwhile is found twice, not
         // missed.
         let mut revisions: Vec<Revision> =
-            shared(&self.tail).iter().filter(|found| found.0 == hash).map(|found| found.1).collect();
+            self.tail.read().iter().filter(|found| found.0 == hash).map(|found| found.1).collect();
         let first = self.history_extent().first;
         index::find(disk, hash, first, &mut revisions)?;
         revisions.retain(|revision| *revision >= first);

@@ -10,6 +10,9 @@
 //! An entry writes its rows, its history and the store's metadata ([`Meta`]), which includes the caller's log position.
 //! sled receives one or more whole entries as one batch. There is one writer at a time. Readers share the ledger's
 //! lock, which is never held during sled I/O.
+//!
+//! At worst, a panic under a lock leaves a half-applied entry in memory. The writer has recorded that a write began and
+//! rejects further writes, so reads can still be served from memory.
 
 mod apply;
 mod batch;
@@ -29,7 +32,6 @@ mod interval;
 mod key;
 mod kind_digests;
 mod layout;
-mod locks;
 mod meta;
 mod open;
 mod records;
@@ -42,9 +44,11 @@ mod view;
 mod writer;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
 
 pub use concern::owner_text;
 pub use error::StoreError;
@@ -63,7 +67,6 @@ pub use trail::{Coverage, Gap, Tenant};
 use crate::{Change, Command, Ledger, Rejection};
 use concern::IndexPair;
 use disk::Disk;
-use locks::{exclusive, lock, shared};
 use trail::Trail;
 use view::View;
 use writer::Writer;
@@ -105,7 +108,7 @@ impl Store {
 
     /// Reads the ledger as of the latest entry. Entries wait until `read` returns, so it must be short.
     pub fn read<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
-        read(&shared(&self.ledger))
+        read(&self.ledger.read())
     }
 
     /// What a command would change if it were applied now: see [`Ledger::preview`]. Entries and readers wait for it.
@@ -126,7 +129,7 @@ impl Store {
 
     /// Runs `work` with the ledger locked exclusively, and measures for how long.
     fn exclusively<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
-        let mut ledger = exclusive(&self.ledger);
+        let mut ledger = self.ledger.write();
         let since = Instant::now();
         let done = work(&mut ledger);
         drop(ledger);
@@ -147,32 +150,32 @@ impl Store {
 
     /// The position that the caller gave with the latest entry. `None` before the first one.
     pub fn position(&self) -> Option<Vec<u8>> {
-        shared(&self.meta).position.clone()
+        self.meta.read().position.clone()
     }
 
     /// The digest of all rows but the history. Equal on replicas that applied the same entries.
     pub fn digest(&self) -> u128 {
-        shared(&self.meta).digest
+        self.meta.read().digest
     }
 
     /// The digest of each kind of row. Waits for the write in progress.
     pub fn kind_digests(&self) -> KindDigests {
-        lock(&self.writer).kinds.clone()
+        self.writer.lock().kinds.clone()
     }
 
     /// The store's own record, as of the latest entry.
     pub fn meta(&self) -> Meta {
-        shared(&self.meta).clone()
+        self.meta.read().clone()
     }
 
     /// Which changes the feed has.
     pub fn history_extent(&self) -> Extent {
-        shared(&self.meta).history
+        self.meta.read().history
     }
 
     /// Hands all that is written to the operating system. Then it survives the end of the process, but not a loss of
     /// power. Without this call, sled gets entries only when they are many, or when a reader needs that.
     pub fn flush(&self) -> Result<(), StoreError> {
-        shared(&self.disk).flush()
+        self.disk.read().flush()
     }
 }

@@ -7,12 +7,12 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, RwLock};
+
+use parking_lot::{Mutex, RwLock};
 
 use super::Store;
 use super::disk::{Disk, Loaded, patiently, sync_path};
 use super::error::StoreError;
-use super::locks::{exclusive, lock, shared};
 use super::snapshot::{self, SnapshotInfo};
 use super::writer::Writer;
 
@@ -96,8 +96,8 @@ impl Store {
     /// leaves the previous store, and a crash after it the new one.
     pub fn install(&self, path: &Path) -> Result<SnapshotInfo, StoreError> {
         let info = snapshot::verify(path)?;
-        let mut writer = lock(&self.writer);
-        let number = number_of(shared(&self.disk).path()).unwrap_or(0) + 1;
+        let mut writer = self.writer.lock();
+        let number = number_of(self.disk.read().path()).unwrap_or(0) + 1;
         let fresh = self.dir.join(format!("rows-{number}"));
         remove(&fresh)?;
         let disk = Disk::open(&fresh, self.options.cache_bytes)?;
@@ -110,12 +110,12 @@ impl Store {
         set_current(&self.dir, number)?;
         writer.begin_anew(kinds);
         let former = {
-            let mut views = lock(&self.views);
-            let (mut now, mut rows) = (exclusive(&self.disk), exclusive(&self.ledger));
-            views.drain(..).for_each(|view| lock(&view).replace());
-            *exclusive(&self.meta) = meta;
-            *exclusive(&self.tail) = tail;
-            *exclusive(&self.trail) = trail;
+            let mut views = self.views.lock();
+            let (mut now, mut rows) = (self.disk.write(), self.ledger.write());
+            views.drain(..).for_each(|view| view.lock().replace());
+            *self.meta.write() = meta;
+            *self.tail.write() = tail;
+            *self.trail.write() = trail;
             (std::mem::replace(&mut *now, disk), std::mem::replace(&mut *rows, ledger))
         };
         // Dropping a large ledger takes long, so that happens after all locks are released.

@@ -9,7 +9,6 @@ use super::disk::{in_parts, row_digest};
 use super::error::StoreError;
 use super::index::RUN_CHANGES;
 use super::key::{ROWS, TRAIL, TRAIL_QUEUES, encode_key};
-use super::locks::shared;
 use super::meta::{Extent, Meta};
 use super::snapshot::{self, SnapshotInfo};
 use super::trail::{self, Gap};
@@ -57,7 +56,7 @@ impl Store {
         } else {
             head.gaps.push(Gap { from, to: now.max(from), after: before.history.last(), resumes: revision });
         }
-        let (head, disk) = (trail::encode(&head)?, shared(&self.disk));
+        let (head, disk) = (trail::encode(&head)?, self.disk.read());
         let trail = in_parts(&[TRAIL], &head).map(Ok).chain(disk.tree.range([TRAIL_QUEUES]..[ROWS])?);
         let info = SnapshotInfo { meta, revision };
         snapshot::write_all(path, &info, trail.chain(records.into_iter().map(Ok)))?;

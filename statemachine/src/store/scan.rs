@@ -1,13 +1,13 @@
 //! A full scan of the store at one log entry, concurrent with writes. Snapshots and checks use it.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use sled::IVec;
 
 use super::Store;
 use super::error::StoreError;
-use super::locks::{lock, shared};
 use super::meta::Meta;
 use super::snapshot::{self, SnapshotInfo};
 use super::view::View;
@@ -41,7 +41,7 @@ impl SnapshotScan {
 
     /// How many bytes of old values are set aside and not read yet.
     pub fn aside_bytes(&self) -> usize {
-        lock(&self.view).bytes
+        self.view.lock().bytes
     }
 
     /// Writes a snapshot to `path`. After an error there is no new file of that name, and one that was there before is
@@ -54,25 +54,25 @@ impl SnapshotScan {
 
     /// Spares a reader of rows most of the audit trail, which precedes them.
     pub(super) fn skip_trail(&mut self) {
-        lock(&self.view).skip_trail();
+        self.view.lock().skip_trail();
     }
 
     /// Appends the next stored keys and values to `items`, ascending. Returns `false` after the last.
     pub(crate) fn step(&mut self, items: &mut Vec<(IVec, IVec)>) -> Result<bool, StoreError> {
-        let disk = shared(&self.store.disk);
+        let disk = self.store.disk.read();
         if !self.is_written {
             disk.tree.write_pending()?;
             self.is_written = true;
         }
-        let from = lock(&self.view).next.clone();
+        let from = self.view.lock().next.clone();
         let stored = disk.tree.written(from..).take(STEP_KEYS).collect::<Result<Vec<_>, _>>()?;
-        lock(&self.view).advance(stored, items)
+        self.view.lock().advance(stored, items)
     }
 }
 
 impl Drop for SnapshotScan {
     fn drop(&mut self) {
-        lock(&self.store.views).retain(|view| !Arc::ptr_eq(view, &self.view));
+        self.store.views.lock().retain(|view| !Arc::ptr_eq(view, &self.view));
     }
 }
 
@@ -80,10 +80,10 @@ impl Store {
     /// Begins to read everything that is stored as of the latest entry. This only waits for an entry that is being
     /// written.
     pub fn begin_snapshot(self: &Arc<Store>) -> SnapshotScan {
-        let _writer = lock(&self.writer);
+        let _writer = self.writer.lock();
         let meta = self.meta();
         let view = Arc::new(Mutex::new(View::new(&meta, self.options.aside_bytes)));
-        lock(&self.views).push(Arc::clone(&view));
+        self.views.lock().push(Arc::clone(&view));
         let revision = meta.history.last();
         SnapshotScan { store: Arc::clone(self), view, meta, revision, is_written: false }
     }

@@ -10,8 +10,8 @@ use std::net::TcpStream;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Once;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_test_support::{Ran, free_addresses, run};
@@ -20,6 +20,7 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::api::PostParams;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::server::Server;
@@ -104,7 +105,7 @@ impl Drop for Exclusive {
         // A failed test may have left anything behind. After a restart of the API server, the controllers' watches back
         // off for up to a minute, which is longer than a new control plane takes.
         if !std::thread::panicking() && !self.restarted.load(Ordering::Relaxed) {
-            IDLE.lock().unwrap_or_else(PoisonError::into_inner).extend(self.0.take());
+            IDLE.lock().extend(self.0.take());
         }
     }
 }
@@ -112,7 +113,7 @@ impl Drop for Exclusive {
 /// Takes an idle control plane, which may have objects of earlier tests, or starts one.
 #[track_caller]
 pub fn control_plane() -> Exclusive {
-    let idle = IDLE.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let idle = IDLE.lock().pop();
     Exclusive(Some(idle.unwrap_or_else(new_control_plane)))
 }
 
@@ -256,7 +257,7 @@ impl ControlPlane {
     /// Stops the API server. All watches break off.
     pub fn stop_api_server(&self) {
         self.restarted.store(true, Ordering::Relaxed);
-        let running = self.api_server().take();
+        let running = self.api_server.lock().take();
         running.expect("it runs").end();
     }
 
@@ -267,15 +268,7 @@ impl ControlPlane {
         let mut server = Server::start(command.args(args), &self.directory.join("kube-apiserver-again.log"));
         let ready = || tried(&mut kubectl(&self.kubeconfig, &["get", "--raw", "/readyz"]));
         wait(ready, &mut server).expect("it starts again");
-        *self.api_server() = Some(server);
-    }
-
-    fn api_server(&self) -> std::sync::MutexGuard<'_, Option<Server>> {
-        self.api_server.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn etcd(&self) -> std::sync::MutexGuard<'_, Server> {
-        self.etcd.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.api_server.lock() = Some(server);
     }
 
     /// Makes etcd forget all earlier versions, so that no watch can resume from one.
@@ -310,7 +303,7 @@ impl ControlPlane {
     /// Copies a directory of etcd's data over another one while etcd is stopped.
     fn restart_etcd(&self, from: &str, to: &str) {
         let (from, to) = (self.directory.join(from), self.directory.join(to));
-        let mut etcd = self.etcd();
+        let mut etcd = self.etcd.lock();
         let args = etcd_args(&self.directory, &self.etcd_address, &self.etcd_peer);
         let mut command = Command::new(tool("etcd"));
         etcd.replace(|| {
@@ -353,8 +346,8 @@ impl ControlPlane {
 
     /// The largest resident size of all its servers together, in bytes.
     pub fn most_memory(&self) -> u64 {
-        let api_server = self.api_server().as_ref().map(Server::id);
-        let servers = api_server.into_iter().chain([self.manager.id(), self.etcd().id()]);
+        let api_server = self.api_server.lock().as_ref().map(Server::id);
+        let servers = api_server.into_iter().chain([self.manager.id(), self.etcd.lock().id()]);
         servers.map(most_memory_of).sum()
     }
 

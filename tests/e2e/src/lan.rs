@@ -10,10 +10,11 @@ use std::os::unix::process::CommandExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use libtest_mimic::{Arguments, Trial};
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 use crate::server::log_directory;
@@ -64,7 +65,7 @@ impl Suite {
         let trial = |&case: &Case<F>| {
             let shared = shared.clone();
             Trial::test(format!("{name}::{}", case.0), move || {
-                let (fixture, failures) = &mut *shared.lock().expect("panics are caught");
+                let (fixture, failures) = &mut *shared.lock();
                 if *failures >= FAILURES_MAX || (*failures > 0 && fixture.is_none()) {
                     return Err("not run: earlier failures have broken the fixture".into());
                 }
@@ -104,7 +105,7 @@ fn run_suites(mut suites: Vec<Suite>, mut arguments: Arguments) -> ExitCode {
     }
     suites.retain(|suite| suite.trials.iter().any(|trial| !arguments.is_filtered_out(trial)));
     let queue = Mutex::new(suites.iter().map(|suite| suite.name).collect::<VecDeque<_>>());
-    let take_next = || queue.lock().expect("nobody panics with it").pop_front();
+    let take_next = || queue.lock().pop_front();
     let count_failures = || std::iter::from_fn(take_next).filter(|name| !run_again(name)).count();
     let passed = std::thread::scope(|scope| {
         let count = arguments.test_threads.unwrap_or(suites.len()).max(1);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -47,7 +48,7 @@ impl Network {
     /// Starts a replica that is down.
     pub fn start(&self, group: &mut FaultCluster, number: usize) {
         // The lock keeps a proxy from asking before the new process is known.
-        let mut processes = self.processes.lock().expect("nobody panicked");
+        let mut processes = self.processes.lock();
         group.start(number);
         processes[number] = Some(group.pid(number));
     }
@@ -76,7 +77,7 @@ async fn serve(
     while let Ok((client, from)) = listener.accept().await {
         let Ok(server) = TcpStream::connect(&replica).await else { continue };
         let here = listener.local_addr().expect("it is bound");
-        let known = processes.lock().expect("nobody panicked").clone();
+        let known = processes.lock().clone();
         // A connection of a replica must never pass for one of the test's, which no cut affects.
         let Some(owner) = (0..LOOKS).find_map(|_| owner_of(from, here, &known)) else { continue };
         let from = known.iter().position(|process| *process == Some(owner));

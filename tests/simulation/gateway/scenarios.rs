@@ -329,8 +329,7 @@ fn invent_witnesses(members: &[&str], generation: u64, lease_ms: u64) -> World {
     let mut world = start(4, Release::First);
     let members = members.iter().map(|node| v1::witness_set::Member { node: (*node).into(), ..Default::default() });
     let liar = &mut world.machines[2];
-    liar.boot.witnesses.lock().unwrap().sets =
-        vec![v1::WitnessSet { generation, lease_ms, members: members.collect() }];
+    liar.boot.witnesses.lock().sets = vec![v1::WitnessSet { generation, lease_ms, members: members.collect() }];
     liar.release = Release::Current;
     liar.kill_agent(&mut world.network);
     world

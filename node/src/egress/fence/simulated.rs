@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::Fence;
 use super::leases::{Leases, Slots};
@@ -29,45 +31,41 @@ struct Table {
 impl Kernel {
     /// Stops the real clock, and sets this time.
     pub fn set_time(&self, now: Instant) {
-        self.lock().time = Some(now);
+        self.0.lock().time = Some(now);
     }
 
     /// The IPs that pass while a lease is valid.
     pub fn carried_ips(&self) -> Vec<IpAddr> {
-        self.lock().carried.keys().copied().collect()
+        self.0.lock().carried.keys().copied().collect()
     }
 
     /// The rest of the valid lease.
     pub fn lease_left(&self) -> Option<Duration> {
-        let (now, table) = (self.now(), self.lock());
+        let (now, table) = (self.now(), self.0.lock());
         table.armed.get(&table.granted?)?.checked_duration_since(now)
     }
 
     pub(in crate::egress) fn open_fence(&self) -> io::Result<Fence> {
         let leases = Leases::of(Box::new(self.clone()))?;
-        Ok(Fence::inherit(leases, self.lock().carried.clone(), false))
+        Ok(Fence::inherit(leases, self.0.lock().carried.clone(), false))
     }
 
     pub(in crate::egress) fn commit(&self, Wanted { serial, carried, lengths, .. }: Wanted) -> Option<Written> {
-        let (mut table, lengths) = (self.lock(), lengths?);
+        let (mut table, lengths) = (self.0.lock(), lengths?);
         let (previous, mut secret) = table.rules.unwrap_or((lengths, Secret::default()));
         secret[0] = secret[0].wrapping_add((previous != lengths).into());
         (table.rules, table.carried) = (Some((lengths, secret)), carried);
         Some(Written { serial, lengths, secret })
     }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Slots for Kernel {
     fn now(&self) -> Instant {
-        self.lock().time.unwrap_or_else(Instant::now)
+        self.0.lock().time.unwrap_or_else(Instant::now)
     }
 
     fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()> {
-        let (is_leased, now, mut table) = (self.lease_left().is_some(), self.now(), self.lock());
+        let (is_leased, now, mut table) = (self.lease_left().is_some(), self.now(), self.0.lock());
         let Some((lengths, _)) = table.rules.filter(|(_, known)| known == secret) else { return Ok(()) };
         let length = match command {
             Command::Arm => lengths.usual,
@@ -84,7 +82,7 @@ impl Slots for Kernel {
     }
 
     fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
-        let (now, table) = (self.now(), self.lock());
+        let (now, table) = (self.now(), self.0.lock());
         let armed = table.armed.iter().filter_map(|(slot, end)| Some((*slot, end.checked_duration_since(now)?)));
         Ok((armed.collect(), table.granted.into_iter().collect()))
     }

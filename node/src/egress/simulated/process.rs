@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::{self, PeerMessage};
+use parking_lot::Mutex;
 
 use super::plane::Plane;
 use crate::egress::failpoints::Failpoints;
@@ -63,9 +64,9 @@ impl Process {
         now: Instant,
     ) -> io::Result<Process> {
         let (fence, file) = (boot.kernel.open_fence()?, boot.witnesses.clone());
-        let config = file.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let config = file.lock().clone();
         let save = move |it: &v1::WitnessConfig| {
-            file.lock().unwrap_or_else(PoisonError::into_inner).clone_from(it);
+            file.lock().clone_from(it);
             Ok(())
         };
         let witness = Witness::new(node.to_owned(), config, Box::new(save));

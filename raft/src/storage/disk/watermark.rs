@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::command::{Extended, PutSettings};
 use holdfast_statemachine::{Action, Command};
+use parking_lot::Mutex;
 
 use crate::error::ProposeError;
 use crate::types::NodeId;
@@ -56,12 +56,12 @@ impl Watermark {
 
     /// Notes the answers of a round to all voters; none if this replica does not lead.
     pub(crate) fn set_voters(&self, voters: BTreeMap<NodeId, VoterSpace>) {
-        *self.lock() = voters;
+        *self.voters.lock() = voters;
     }
 
     /// A voter's free space in bytes, if it answered in the last round.
     pub(crate) fn free_of(&self, node: NodeId) -> Option<u64> {
-        self.lock().get(&node)?.1
+        self.voters.lock().get(&node)?.1
     }
 
     /// Whether any commands are refused now.
@@ -82,7 +82,7 @@ impl Watermark {
 
     /// The voters' free space. A new leader goes by its own disk until the voters have answered for the first time.
     fn voters(&self) -> Vec<VoterSpace> {
-        let voters = self.lock();
+        let voters = self.voters.lock();
         if voters.is_empty() {
             return vec![(self.name.clone(), Some(self.own.load(Ordering::Acquire)))];
         }
@@ -99,10 +99,6 @@ impl Watermark {
         } else {
             (Admits::All, self.bytes)
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, VoterSpace>> {
-        self.voters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::future::{Future, pending};
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use openraft::{
     RaftMetrics, RaftSnapshotBuilder, Snapshot, SnapshotMeta, SnapshotPolicy, StorageError, StorageIOError,
     StoredMembership, Vote,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::cluster::soon;
@@ -134,15 +135,15 @@ impl Shared {
 
     /// The index of the last entry that a peer was sent.
     pub fn last_sent(&self, peer: u64) -> Option<u64> {
-        self.sent.lock().expect("no test panics while it holds this").get(&peer).copied()
+        self.sent.lock().get(&peer).copied()
     }
 
-    pub fn log(&self) -> std::sync::MutexGuard<'_, StoredLog> {
-        self.log.lock().expect("no test panics while it holds this")
+    pub fn log(&self) -> MutexGuard<'_, StoredLog> {
+        self.log.lock()
     }
 
-    pub fn ledger(&self) -> std::sync::MutexGuard<'_, StoredLedger> {
-        self.ledger.lock().expect("no test panics while it holds this")
+    pub fn ledger(&self) -> MutexGuard<'_, StoredLedger> {
+        self.ledger.lock()
     }
 
     fn current_snapshot(&self) -> Option<Snapshot<TypeConfig>> {
@@ -311,7 +312,7 @@ impl RaftNetwork<TypeConfig> for Peer {
     ) -> Answered<AppendEntriesResponse<u64>> {
         self.shared.record(Call::Append(self.target));
         if let Some(last) = request.entries.last() {
-            let mut sent = self.shared.sent.lock().expect("no test panics while it holds this");
+            let mut sent = self.shared.sent.lock();
             sent.insert(self.target, last.log_id.index);
         }
         let peers = *self.shared.peers.borrow();

@@ -4,12 +4,12 @@
 //! heartbeats distinguish them.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_api::pace::IPAM_HEARTBEAT;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
+use parking_lot::Mutex;
 
 /// The pause between the heartbeats of each of so many agents. Up to 5,000 send about 500 a second together.
 pub fn pause(agents: usize) -> Duration {
@@ -43,19 +43,19 @@ impl Term {
 impl LastSeen {
     /// Whether a Node's agent has sent a heartbeat in this term.
     pub fn knows(&self, number: u64, node: &Name) -> bool {
-        let term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let term = self.0.lock();
         term.as_ref().is_some_and(|term| term.number == number && term.last.contains_key(node))
     }
 
     /// Whether some running agents may not have sent a heartbeat in this term yet.
     pub fn is_early(&self, number: u64, silence: Duration, now: Instant) -> bool {
-        let term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let term = self.0.lock();
         term.as_ref().is_none_or(|term| term.number != number || now.saturating_duration_since(term.began) < silence)
     }
 
     /// Whether a Node's agent has sent no heartbeat for this long, within this term.
     pub fn is_silent(&self, number: u64, node: &Name, silence: Duration, now: Instant) -> bool {
-        let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut term = self.0.lock();
         let term = Term::current(&mut term, number, now);
         now.saturating_duration_since(term.last.get(node).map_or(term.began, |(_, at)| *at)) >= silence
     }
@@ -70,7 +70,7 @@ impl LastSeen {
         silence: Duration,
         now: Instant,
     ) -> bool {
-        let mut term = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut term = self.0.lock();
         let term = Term::current(&mut term, number, now);
         if is_recorded != Some(true) {
             let is_recent = |at: Instant| now.saturating_duration_since(at) < silence;

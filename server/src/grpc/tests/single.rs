@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use holdfast_api::{Client, v1};
@@ -12,6 +12,7 @@ use holdfast_raft::{
 };
 use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Action, Command, Entry, Key, Revision, Row, Store};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 
@@ -59,7 +60,7 @@ impl Single {
 
     /// What becomes of the next proposals, the first last.
     pub fn fate(&self, fates: &[Fate]) {
-        *self.fates.lock().expect("no test panics with it") = fates.to_vec();
+        *self.fates.lock() = fates.to_vec();
     }
 
     pub fn applied(&self) -> u64 {
@@ -82,7 +83,7 @@ impl Single {
 
 impl Replica for Single {
     async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
-        let fate = self.fates.lock().expect("no test panics with it").pop();
+        let fate = self.fates.lock().pop();
         match fate {
             None => Ok(self.apply(commands)),
             Some(Fate::NoLeader) => Err(ProposeError::NotReady { why: "no leader is known".to_owned() }),

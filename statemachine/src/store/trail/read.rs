@@ -10,7 +10,6 @@ use crate::store::Store;
 use crate::store::disk::{Disk, decode_value};
 use crate::store::error::StoreError;
 use crate::store::interval::Whose;
-use crate::store::locks::shared;
 use crate::{Millis, Revision};
 
 /// What the history knows of an address or an owner: everything from `since` on, except for the gaps and the cuts.
@@ -37,7 +36,7 @@ impl Store {
                 *latest = (*latest).max(*at);
             }
         };
-        let trail = shared(&self.trail);
+        let trail = self.trail.read();
         match whose {
             Whose::Address(_) => trail.queues.all().for_each(&mut note),
             Whose::Owner(text) => trail.queues.of(&Tenant::of_owner(text)).for_each(&mut note),
@@ -53,7 +52,7 @@ impl Store {
     /// The trail's head. Without a trail, the history begins where the feed does.
     pub(in crate::store) fn history_head(&self) -> Result<Head, StoreError> {
         loop {
-            if let Some(head) = shared(&self.trail).head.clone() {
+            if let Some(head) = self.trail.read().head.clone() {
                 return Ok(head);
             }
             let first = self.history_extent().first;
@@ -86,7 +85,7 @@ impl Store {
             Whose::Owner(text) => {
                 let numbers = |queue: &Queue| (queue.group.id(), queue.first..queue.next);
                 let queues: Vec<(QueueId, Range<u64>)> =
-                    shared(&self.trail).queues.of(&Tenant::of_owner(text)).map(numbers).collect();
+                    self.trail.read().queues.of(&Tenant::of_owner(text)).map(numbers).collect();
                 for (queue, numbers) in queues {
                     for place in numbers.map(|number| Place { queue, number }) {
                         let record = place.read(disk)?.filter(|record| whose.is(&record.subject));

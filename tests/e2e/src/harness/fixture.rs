@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use holdfast_bridge::crds;
 use k8s_openapi::api::authentication::v1::BoundObjectReference;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -139,7 +139,7 @@ impl Fixture {
     /// Runs kubectl with these arguments when the test is over, before what earlier calls ask for.
     pub fn at_end(&self, args: &[&str]) {
         let args = args.iter().map(ToString::to_string).collect();
-        self.at_end.lock().unwrap_or_else(PoisonError::into_inner).push(args);
+        self.at_end.lock().push(args);
     }
 
     /// The writes of the bridge's user so far, without those of the Lease that it renews.
@@ -194,7 +194,7 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        for args in self.at_end.get_mut().unwrap_or_else(PoisonError::into_inner).drain(..).rev() {
+        for args in self.at_end.get_mut().drain(..).rev() {
             let ran = self.control_plane.kubectl(&args.iter().map(String::as_str).collect::<Vec<_>>());
             // A second panic would abort the tests.
             assert!(ran.code == 0 || std::thread::panicking(), "{args:?}: {ran:#?}");

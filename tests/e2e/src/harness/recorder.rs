@@ -1,10 +1,11 @@
 //! Records every version of the objects that the bridge writes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt};
 use kube::api::{ListParams, WatchEvent, WatchParams};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -61,7 +62,7 @@ impl Recorder {
 
     /// The versions so far of all objects of this name.
     pub fn of(&self, kind: Kind, name: &str) -> Vec<Value> {
-        let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let versions = self.versions.lock();
         let of = versions.iter().filter(|((of, named, _), _)| *of == kind && named == name);
         of.flat_map(|(_, versions)| versions.clone()).collect()
     }
@@ -73,7 +74,7 @@ impl Recorder {
         if let Some(Err(lost)) = self.tasks.try_join_next() {
             panic!("a version was missed: {lost}");
         }
-        let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let versions = self.versions.lock();
         for (object, versions) in versions.iter() {
             let indexes: Vec<_> = versions.iter().filter_map(|it| it["status"]["holdfast"]["index"].as_u64()).collect();
             assert!(indexes.is_sorted(), "{object:?} went back: {indexes:?}");
@@ -85,5 +86,5 @@ impl Recorder {
 fn take(versions: &Mutex<Versions>, kind: Kind, object: Value) {
     let uid = object["metadata"]["uid"].as_str().expect("a UID").to_owned();
     let key = (kind, name_of(&object).to_owned(), uid);
-    versions.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().push(object);
+    versions.lock().entry(key).or_default().push(object);
 }

@@ -1,6 +1,6 @@
 //! An address is released only once the API server itself confirms that its Pod was deleted.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -9,6 +9,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_e2e::fake_kubelet::{Addresses, Kubelet};
 use holdfast_e2e::harness::{Fixture, Harness, Kind, Rows, pool, range, run_of, set};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -33,7 +34,7 @@ impl Proxy {
             let is_of_namespace = path.starts_with("/api/v1/namespaces/") && path.contains("/pods");
             let is_refused = is_of_namespace && asked_to.borrow().is_some_and(|refuses| refuses(asked));
             if is_of_namespace && path.ends_with("/pods") && asked.method == "GET" {
-                seen.lock().unwrap_or_else(PoisonError::into_inner).push((query.to_owned(), is_refused));
+                seen.lock().push((query.to_owned(), is_refused));
             }
             async move {
                 if is_watch {
@@ -48,7 +49,7 @@ impl Proxy {
     }
 
     fn lists(&self) -> Vec<(String, bool)> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.lists.lock().clone()
     }
 }
 

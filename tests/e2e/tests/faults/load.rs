@@ -1,8 +1,8 @@
 //! Clients that read and write through every fault, and record their history.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_api::v1::{ListAddressesRequest, Read};
@@ -10,6 +10,7 @@ use holdfast_api::{Client, ClientError};
 use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_test_support::eventually;
 use holdfast_test_support::requests::{grant, holder, named, only, owner, propose, put_pool, release};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
@@ -69,10 +70,6 @@ pub(crate) struct Counts {
     pub(crate) stale_reads: u64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Load {
     /// Starts `clients` writers and two readers on a cluster that is formed.
     pub(crate) async fn start(group: &FaultCluster, clients: usize, seed: u64) -> Load {
@@ -95,7 +92,7 @@ impl Load {
 
     /// How many grants of kept addresses were acknowledged so far.
     pub(crate) fn acknowledged(&self) -> usize {
-        lock(&self.shared.kept).len()
+        self.shared.kept.lock().len()
     }
 
     /// Waits until two more grants of kept addresses are acknowledged.
@@ -117,17 +114,17 @@ impl Load {
     pub(crate) async fn check(&self, group: &FaultCluster) -> Counts {
         let shared = &self.shared;
         let mut answered = 0;
-        for (address, history) in lock(&shared.histories).iter() {
+        for (address, history) in shared.histories.lock().iter() {
             answered += history.iter().filter(|call| call.reply.is_some()).count();
             check::<Address>(history).unwrap_or_else(|error| panic!("address {address}: {error}"));
         }
-        check_revisions(&mut lock(&shared.revisions));
+        check_revisions(&mut shared.revisions.lock());
         let held = all_grants(group).await;
-        let kept = lock(&shared.kept).clone();
+        let kept = shared.kept.lock().clone();
         for (owner, address, revision) in &kept {
             assert_eq!(held.get(address), Some(&(owner.clone(), *revision)), "{address} was acknowledged to {owner}");
         }
-        let lost: std::collections::HashSet<_> = lock(&shared.unknown).iter().cloned().collect();
+        let lost: std::collections::HashSet<_> = shared.unknown.lock().iter().cloned().collect();
         let acknowledged: std::collections::HashSet<_> = kept.iter().map(|(owner, ..)| owner).collect();
         for (owner, _) in held.values() {
             assert!(
@@ -136,7 +133,7 @@ impl Load {
             );
         }
         let mut unknown = BTreeMap::new();
-        for why in lock(&shared.why_unknown).iter() {
+        for why in shared.why_unknown.lock().iter() {
             *unknown.entry(why.clone()).or_default() += 1;
         }
         Counts {
@@ -222,11 +219,11 @@ impl Writer {
                 let outcome = only(answer).expect("there are enough addresses");
                 let [granted] = &outcome.granted[..] else { panic!("one address: {outcome:?}") };
                 saw(&self.shared, &granted.first, &owner);
-                lock(&self.shared.kept).push((owner, granted.first.clone(), granted.revision));
+                self.shared.kept.lock().push((owner, granted.first.clone(), granted.revision));
             }
             Err(ClientError::FateUnknown { why }) => {
-                lock(&self.shared.why_unknown).push(why);
-                lock(&self.shared.unknown).push(owner);
+                self.shared.why_unknown.lock().push(why);
+                self.shared.unknown.lock().push(owner);
             }
             Err(error) => not_done(&error),
         }
@@ -251,17 +248,17 @@ impl Writer {
         let returned = self.shared.clock.now();
         let reply = match answer {
             Ok((reply, revision)) => {
-                lock(&self.shared.revisions).extend(revision.map(|revision| (invoked, returned, revision)));
+                self.shared.revisions.lock().extend(revision.map(|revision| (invoked, returned, revision)));
                 Some((reply, returned))
             }
             Err(ClientError::FateUnknown { why }) if call != Call::Read => {
-                lock(&self.shared.why_unknown).push(why);
+                self.shared.why_unknown.lock().push(why);
                 None
             }
             Err(error) => return not_done(&error),
         };
         let operation = Operation { client: self.number, call, invoked, reply };
-        lock(&self.shared.histories).entry(at).or_default().push(operation);
+        self.shared.histories.lock().entry(at).or_default().push(operation);
     }
 
     /// The reply, and the ledger's revision if the answer has it.
@@ -309,7 +306,7 @@ fn not_done(error: &ClientError) {
 
 /// Records who holds a kept address. Fails if another owner was seen to hold it.
 fn saw(shared: &Shared, address: &str, owner: &str) {
-    let before = lock(&shared.seen).insert(address.to_owned(), owner.to_owned());
+    let before = shared.seen.lock().insert(address.to_owned(), owner.to_owned());
     assert!(before.as_deref().is_none_or(|before| before == owner), "{address} is held by {owner} and {before:?}");
 }
 
@@ -317,7 +314,7 @@ fn saw(shared: &Shared, address: &str, owner: &str) {
 async fn read(shared: Arc<Shared>, client: Client, replicas: Vec<Client>, mut random: StdRng) {
     while !shared.stop.load(Ordering::Relaxed) {
         let known = {
-            let kept = lock(&shared.kept);
+            let kept = shared.kept.lock();
             if kept.is_empty() { None } else { Some(kept[random.random_range(0..kept.len())].clone()) }
         };
         let Some((by, address, _)) = known else {
