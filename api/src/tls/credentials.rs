@@ -7,7 +7,6 @@ use std::time::SystemTime;
 use parking_lot::RwLock;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::ServerName;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,6 +16,7 @@ use super::explanation::explain;
 use super::files::{CredentialError, CredentialFiles, Pem, PemText};
 use super::identity::Identity;
 use super::replica_check::{self, CertificateFault};
+use super::server_name::server_name;
 
 /// The ALPN protocol ID of HTTP/2.
 const HTTP2: &[u8] = b"h2";
@@ -123,13 +123,6 @@ impl Credentials {
     fn current(&self) -> Current {
         self.current.read().clone()
     }
-}
-
-/// The host of `host:port`, for which a server's certificate must be valid.
-pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, String> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    ServerName::try_from(host.to_owned()).map_err(|error| format!("{host}: {error}"))
 }
 
 /// Who the other side is, if it has shown a certificate.

@@ -5,6 +5,7 @@
 //! | `files` | loads PEM certificates and keys |
 //! | `credentials` | runs handshakes, and reloads changed certificates |
 //! | `identity` | reads the user and groups from a certificate |
+//! | `server_name` | derives the name that a server's certificate must have |
 //! | `replica_check` | checks a replica's own certificate |
 //! | `explanation` | names the mistake behind a TLS error |
 
@@ -13,6 +14,7 @@ mod explanation;
 mod files;
 mod identity;
 mod replica_check;
+mod server_name;
 
 pub use credentials::Credentials;
 pub(crate) use explanation::explain;

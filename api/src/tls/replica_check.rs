@@ -9,9 +9,9 @@ use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{CertificateError, Error};
 
-use super::credentials::server_name;
 use super::files::Pem;
 use super::identity::Identity;
+use super::server_name::server_name;
 
 /// Why others will reject a replica's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -16,7 +16,6 @@ use super::error::StoreError;
 use super::key::{CHANGES, INDEX, META, ROWS, ROWS_END, TRAIL, changes_key, decode_key, part_key, revision_of};
 use super::kind_digests::KindDigests;
 use super::meta::Meta;
-use super::trail::Trail;
 use crate::codec::{self, Kind};
 use crate::{Change, Key, Ledger, Revision, Row};
 
@@ -130,7 +129,7 @@ impl Disk {
             return Err(StoreError::Damaged(format!("rows are at version {clock}, metadata at version {record}")));
         }
         let tail = self.tail(&meta)?;
-        Ok(Loaded { ledger, meta, kinds, tail, trail: Trail::load(self)? })
+        Ok(Loaded { ledger, meta, kinds, tail })
     }
 
     /// Sends all rows in the order of their keys, and then checks them against the store's own record.
@@ -308,7 +307,6 @@ pub(crate) struct Loaded {
     pub(crate) kinds: KindDigests,
     /// The pairs of the changes from [`Meta::indexed`] on.
     pub(crate) tail: Vec<IndexPair>,
-    pub(crate) trail: Trail,
 }
 
 /// Syncs a directory and everything in it.

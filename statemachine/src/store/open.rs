@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::{Mutex, RwLock};
 
 use super::Store;
-use super::disk::{Disk, Loaded, patiently, sync_path};
+use super::disk::{Disk, Loaded, guard, patiently, sync_path};
 use super::error::StoreError;
 use super::snapshot::{self, SnapshotInfo};
+use super::trail::Trail;
 use super::writer::Writer;
 
 /// How to open a store.
@@ -72,7 +73,7 @@ impl Store {
             }
             Err(error) => return Err(error),
         };
-        let (disk, Loaded { ledger, meta, kinds, tail, trail }) = opened;
+        let (disk, Loaded { ledger, meta, kinds, tail }, trail) = opened;
         let store = Store {
             dir: dir.to_owned(),
             options,
@@ -102,7 +103,8 @@ impl Store {
         remove(&fresh)?;
         let disk = Disk::open(&fresh, self.options.cache_bytes)?;
         snapshot::fill(path, &disk)?;
-        let Loaded { ledger, meta, kinds, tail, trail } = disk.load()?;
+        let Loaded { ledger, meta, kinds, tail } = disk.load()?;
+        let trail = guard(|| Trail::load(&disk))?;
         if meta != info.meta {
             return Err(StoreError::Damaged(format!("the snapshot yielded {meta:?}, but declares {:?}", info.meta)));
         }
@@ -145,7 +147,7 @@ fn take_lock(dir: &Path) -> Result<File, StoreError> {
     Ok(file)
 }
 
-fn open_current(dir: &Path, options: &Options) -> Result<(Disk, Loaded), StoreError> {
+fn open_current(dir: &Path, options: &Options) -> Result<(Disk, Loaded, Trail), StoreError> {
     let number = if let Some(number) = read_current(dir)? {
         number
     } else {
@@ -161,7 +163,8 @@ fn open_current(dir: &Path, options: &Options) -> Result<(Disk, Loaded), StoreEr
     }
     let disk = Disk::open(&path, options.cache_bytes)?;
     let loaded = disk.load()?;
-    Ok((disk, loaded))
+    let trail = guard(|| Trail::load(&disk))?;
+    Ok((disk, loaded, trail))
 }
 
 /// The number of the database in use. `None` if the directory has no database.

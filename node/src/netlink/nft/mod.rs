@@ -2,6 +2,7 @@
 //!
 //! A [`Table`] is the desired state, [`Present`] is the kernel's, and a [`Transaction`] reconciles them atomically.
 
+mod encoding;
 #[cfg(test)]
 mod listing;
 mod present;

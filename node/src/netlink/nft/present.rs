@@ -10,9 +10,9 @@ use netlink_packet_netfilter::nftables::{
     SetMessage,
 };
 
+use super::encoding;
 use super::rule::{Rule, set_name};
 use super::table::{Elements, Hook, TableId, Value};
-use super::transaction;
 use crate::netlink::ip::{Family, from_octets};
 use crate::netlink::socket::{Attributes, Netlink, Requests, or_missing};
 
@@ -136,7 +136,7 @@ pub fn look_up(
     // A dump may show elements that a rule has deleted.
     let (mut requests, mut found) = (Requests::default(), BTreeMap::new());
     for number in numbers {
-        let key = transaction::list(table, set, &[transaction::element(&number.to_ne_bytes(), &Value::None)]);
+        let key = encoding::list(table, set, &[encoding::element(&number.to_ne_bytes(), &Value::None)]);
         requests.push("reading an element", 0, table.message(NfTablesMessage::GetSetElement(key)));
     }
     let read = |payload: &[u8]| {

@@ -10,7 +10,6 @@ use netlink_packet_netfilter::nftables::{
     Operator, Payload, Register, Verdict, VerdictAttribute,
 };
 
-use super::table::timeout_millis;
 use crate::netlink::ip::{Family, Mac, octets};
 use crate::netlink::socket::{attribute, encoded, nested};
 
@@ -59,6 +58,11 @@ pub enum Field {
 pub struct Rule {
     family: Option<Family>,
     pub(super) expressions: Vec<ListAttribute<ExpressionAttribute>>,
+}
+
+/// To the kernel, 0 means for ever.
+pub(super) fn timeout_millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(0).max(10)
 }
 
 /// Each set of addresses exists once for each family.

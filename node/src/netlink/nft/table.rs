@@ -36,11 +36,6 @@ pub enum Value {
     Timeout(Duration),
 }
 
-/// To the kernel, 0 means for ever.
-pub(super) fn timeout_millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(0).max(10)
-}
-
 pub type Elements = BTreeMap<Vec<u8>, Value>;
 
 /// The kernel cannot change the kind of a set, so a set whose kind changes needs a new name.

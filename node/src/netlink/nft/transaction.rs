@@ -4,16 +4,16 @@ use std::io;
 
 use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
-    self as nft, ChainAttribute, ChainMessage, DataAttribute, DevHookNumber, InetHookNumber, ListAttribute,
-    NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetElementAttribute, SetElementFlags, SetElementList,
-    SetElementMessage, SetFlags, SetMessage, TableAttribute, TableFlags, TableMessage, Verdict,
+    self as nft, ChainAttribute, ChainMessage, DevHookNumber, InetHookNumber, NfTablesMessage, RuleAttribute,
+    RuleMessage, SetAttribute, SetFlags, SetMessage, TableAttribute, TableFlags, TableMessage,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily, NetfilterSubsystem};
 
+use super::encoding::{comment, element, list};
 use super::present::Present;
-use super::rule::{Rule, verdict};
-use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value, timeout_millis};
+use super::rule::Rule;
+use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value};
 use crate::netlink::socket::{Netlink, Requests};
 
 /// The elements of one message are one attribute, which has at most 64 KiB.
@@ -263,28 +263,4 @@ fn missing<'a>(elements: &'a Elements, others: &'a Elements) -> impl Iterator<It
 
 fn table(id: TableId) -> TableMessage {
     TableMessage { attributes: vec![TableAttribute::Name(id.name())] }
-}
-
-/// Without elements it means all of the set's.
-pub(super) fn list(id: TableId, set: &str, elements: &[ListAttribute<SetElementAttribute>]) -> SetElementMessage {
-    let mut attributes = vec![SetElementList::Table(id.name()), SetElementList::Set(set.to_owned())];
-    attributes.extend((!elements.is_empty()).then(|| SetElementList::Elements(elements.to_vec())));
-    SetElementMessage { attributes }
-}
-
-pub(super) fn element(key: &[u8], value: &Value) -> ListAttribute<SetElementAttribute> {
-    let key = SetElementAttribute::Key(DataAttribute::Value(key.to_vec()));
-    let value = match value {
-        Value::None => return ListAttribute::Element(vec![key]),
-        Value::End => SetElementAttribute::Flags(SetElementFlags::IntervalEnd),
-        Value::Data(data) => SetElementAttribute::Data(DataAttribute::Value(data.clone())),
-        Value::Goto(chain) => SetElementAttribute::Data(verdict(Verdict::Goto, Some(chain))),
-        Value::Comment(text) => SetElementAttribute::UserData(comment(text)),
-        Value::Timeout(time) => SetElementAttribute::Timeout(timeout_millis(*time)),
-    };
-    ListAttribute::Element(vec![key, value])
-}
-
-fn comment(text: &str) -> Vec<u8> {
-    [&[0, u8::try_from(text.len() + 1).expect("comments are short")], text.as_bytes(), &[0]].concat()
 }

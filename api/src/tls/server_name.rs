@@ -1,0 +1,10 @@
+//! The TLS server name of an address.
+
+use rustls::pki_types::ServerName;
+
+/// The host of `host:port`, for which a server's certificate must be valid.
+pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, String> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    ServerName::try_from(host.to_owned()).map_err(|error| format!("{host}: {error}"))
+}
