@@ -197,12 +197,20 @@ fn restart_lease(text: &str) -> Result<Duration, &'static str> {
     allowed.ok_or("expected a duration from 0s to 10m")
 }
 
+#[derive(Debug, thiserror::Error)]
+enum BadNetwork {
+    #[error("expected a CIDR such as 10.0.0.0/8, with {0}")]
+    Address(#[from] address::BadAddress),
+    #[error("expected a prefix length of at most 32, or 128 for IPv6")]
+    PrefixLength,
+}
+
 /// Reads a CIDR or a single IP. As in manifests, a CIDR with host bits stands for its network.
-fn network(text: &str) -> Result<IpNet, String> {
+fn network(text: &str) -> Result<IpNet, BadNetwork> {
     let (ip, length) = text.trim().split_once('/').map_or((text.trim(), None), |(ip, length)| (ip, Some(length)));
-    let ip = address::parse(ip).map_err(|bad| format!("expected a CIDR such as 10.0.0.0/8, with {bad}"))?;
+    let ip = address::parse(ip)?;
     let network = length.map_or(Some(ip.into()), |length| IpNet::new(ip, length.parse().ok()?).ok());
-    network.map(|it| it.trunc()).ok_or_else(|| "expected a prefix length of at most 32, or 128 for IPv6".to_owned())
+    network.map(|it| it.trunc()).ok_or(BadNetwork::PrefixLength)
 }
 
 /// Reads a name that Linux allows for an interface (`dev_valid_name`).

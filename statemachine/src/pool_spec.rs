@@ -166,16 +166,23 @@ fn malformed(field: impl AsRef<str>, value: impl AsRef<str>, allowed: impl AsRef
     }
 }
 
-/// Reads a network. The error says what would be allowed.
-fn parse_cidr(text: &str) -> Result<Cidr, String> {
-    const ALLOWED: &str = "a CIDR, such as 10.0.0.0/24 or 2001:db8::/64";
-    let (address, length) = text.split_once('/').ok_or(ALLOWED)?;
+/// A CIDR parse error. Its message says what to write instead.
+#[derive(Debug, thiserror::Error)]
+enum BadCidr {
+    #[error("a CIDR, such as 10.0.0.0/24 or 2001:db8::/64")]
+    Syntax,
+    #[error("{}", mapped_network(*v4, *length))]
+    Mapped { v4: Ipv4Addr, length: u32 },
+}
+
+fn parse_cidr(text: &str) -> Result<Cidr, BadCidr> {
+    let (address, length) = text.split_once('/').ok_or(BadCidr::Syntax)?;
     let plain = length.bytes().all(|byte| byte.is_ascii_digit()) && (length == "0" || !length.starts_with('0'));
-    let length: u32 = length.parse().ok().filter(|_| plain).ok_or(ALLOWED)?;
+    let length: u32 = length.parse().ok().filter(|_| plain).ok_or(BadCidr::Syntax)?;
     match address::parse(address) {
-        Ok(address) => Cidr::around(address, length).ok_or_else(|| ALLOWED.to_owned()),
-        Err(BadAddress::Mapped(v4)) => Err(mapped_network(v4, length)),
-        Err(_) => Err(ALLOWED.to_owned()),
+        Ok(address) => Cidr::around(address, length).ok_or(BadCidr::Syntax),
+        Err(BadAddress::Mapped(v4)) => Err(BadCidr::Mapped { v4, length }),
+        Err(_) => Err(BadCidr::Syntax),
     }
 }
 
@@ -225,7 +232,7 @@ fn read_items(specs: &[RangeSpec]) -> Result<Vec<Item>, Rejection> {
         parsed.push(match spec {
             RangeSpec::Cidr(text) => {
                 let field = format!("spec.ipRanges[{index}].cidr");
-                let cidr = parse_cidr(text).map_err(|allowed| malformed(field, text, allowed))?;
+                let cidr = parse_cidr(text).map_err(|bad| malformed(field, text, bad.to_string()))?;
                 (cidr.whole.first(), cidr.whole.last(), Some(cidr.prefix_length))
             }
             RangeSpec::StartEnd(start, end) => {

@@ -11,7 +11,20 @@ use crate::command::{Operator, Requirement, Selector};
 #[error("a label selector in kubectl syntax, such as team=web,env in (test,prod),!legacy: {why}")]
 pub struct BadSelector {
     /// What is wrong with it.
-    why: String,
+    #[source]
+    why: BadRequirement,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum BadRequirement {
+    #[error("{0:?} is not a valid label key")]
+    Key(String),
+    #[error("{0:?} is not a valid label value")]
+    Value(String),
+    #[error("{0:?} has no closing parenthesis")]
+    Unclosed(String),
+    #[error("{0:?} is not a set operator: use in or notin")]
+    Operator(String),
 }
 
 impl fmt::Display for Selector {
@@ -58,14 +71,14 @@ fn parts(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn requirement(text: &str) -> Result<Requirement, String> {
+fn requirement(text: &str) -> Result<Requirement, BadRequirement> {
     let one = |key: &str, operator, values: Vec<&str>| {
         let key = key.trim();
         if !is_key(key) {
-            return Err(format!("{key:?} is not a valid label key"));
+            return Err(BadRequirement::Key(key.to_owned()));
         }
         match values.iter().find(|value| !is_value(value)) {
-            Some(bad) => Err(format!("{bad:?} is not a valid label value")),
+            Some(bad) => Err(BadRequirement::Value((*bad).to_owned())),
             None => Ok(Requirement { key: key.into(), operator, values: values.into_iter().map(Name::from).collect() }),
         }
     };
@@ -73,12 +86,12 @@ fn requirement(text: &str) -> Result<Requirement, String> {
         return one(key, Operator::DoesNotExist, Vec::new());
     }
     if let Some((key, list)) = text.split_once('(') {
-        let list = list.strip_suffix(')').ok_or_else(|| format!("{text:?} has no closing parenthesis"))?;
+        let list = list.strip_suffix(')').ok_or_else(|| BadRequirement::Unclosed(text.to_owned()))?;
         let (key, word) = key.trim().rsplit_once(char::is_whitespace).unwrap_or(("", key.trim()));
         let operator = match word {
             "in" => Operator::In,
             "notin" => Operator::NotIn,
-            _ => return Err(format!("{word:?} is not a set operator: use in or notin")),
+            _ => return Err(BadRequirement::Operator(word.to_owned())),
         };
         return one(key, operator, list.split(',').map(str::trim).collect());
     }

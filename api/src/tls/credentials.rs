@@ -14,7 +14,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::explanation::explain;
 use super::files::{CredentialError, CredentialFiles, Pem, PemText};
-use super::identity::Identity;
+use super::identity::{Identity, ParseError};
 use super::replica_check::{self, CertificateFault};
 use super::server_name::server_name;
 
@@ -88,16 +88,16 @@ impl Credentials {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let refused = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        let name = server_name(address).map_err(refused)?;
+        let name = server_name(address).map_err(refuse_handshake)?;
         let connector = TlsConnector::from(self.current().client);
         let stream = connector.connect(name, stream).await.map_err(explain)?;
         if let Some(group) = group {
-            let identity = identity(stream.get_ref().1.peer_certificates()).map_err(refused)?.unwrap_or_default();
+            let identity =
+                identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?.unwrap_or_default();
             if !identity.is_in(group) {
                 let groups = identity.groups.join(", ");
                 let user = identity.user;
-                return Err(refused(format!(
+                return Err(refuse_handshake(format!(
                     "the certificate of {user:?} has the organizations [{groups}], but needs {group}"
                 )));
             }
@@ -115,8 +115,7 @@ impl Credentials {
             return Err(io::Error::other("this process has no certificate"));
         };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
-        let identity = identity(stream.get_ref().1.peer_certificates());
-        let identity = identity.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+        let identity = identity(stream.get_ref().1.peer_certificates()).map_err(refuse_handshake)?;
         Ok((stream, identity))
     }
 
@@ -125,9 +124,13 @@ impl Credentials {
     }
 }
 
+fn refuse_handshake(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, cause)
+}
+
 /// Who the other side is, if it has shown a certificate.
-fn identity(certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> Result<Option<Identity>, String> {
-    certificates.and_then(|chain| chain.first()).map(Identity::of).transpose()
+fn identity(certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> Result<Option<Identity>, ParseError> {
+    certificates.and_then(|chain| chain.first()).map(Identity::parse_subject).transpose()
 }
 
 impl Current {

@@ -1,7 +1,10 @@
 //! The user and groups of an X.509 certificate.
 
 use rustls::pki_types::CertificateDer;
+use x509_parser::error::X509Error;
 use x509_parser::x509::AttributeTypeAndValue;
+
+pub(super) type ParseError = x509_parser::nom::Err<X509Error>;
 
 /// An authenticated user and its groups.
 ///
@@ -17,7 +20,11 @@ pub struct Identity {
 impl Identity {
     /// Reads the identity from a certificate's subject.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Identity, String> {
-        let (_, certificate) = x509_parser::parse_x509_certificate(certificate).map_err(|error| error.to_string())?;
+        Identity::parse_subject(certificate).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn parse_subject(certificate: &CertificateDer<'_>) -> Result<Identity, ParseError> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(certificate)?;
         let subject = certificate.subject();
         let text = |value: &AttributeTypeAndValue<'_>| value.as_str().map(str::to_owned).ok();
         let user = subject.iter_common_name().next().and_then(text).unwrap_or_default();

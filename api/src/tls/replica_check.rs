@@ -50,7 +50,7 @@ pub(super) fn faults(pem: &Pem, address: &str, organization: &str) -> Vec<Certif
     };
     let mut faults: Vec<CertificateFault> = as_client.into_iter().chain(as_server).map(fault).collect();
     faults.dedup();
-    if !Identity::of(own).is_ok_and(|identity| identity.is_in(organization)) {
+    if !Identity::parse_subject(own).is_ok_and(|identity| identity.is_in(organization)) {
         faults.push(CertificateFault::Organization(organization.to_owned()));
     }
     faults

@@ -40,9 +40,20 @@ pub struct Wanted {
     pub hosts: Vec<String>,
 }
 
+/// An invalid value of `--replica` or `--user`.
+#[derive(Debug, thiserror::Error)]
+pub enum BadSubject {
+    #[error("expected NAME={values}; NAME is a-z, 0-9 and -, and not ca or cluster-token")]
+    Syntax { values: &'static str },
+    #[error("{0:?} is not allowed: the IP or DNS name that others connect to, without a port")]
+    Host(String),
+    #[error("expected exactly one ORGANIZATION")]
+    Organizations,
+}
+
 impl Wanted {
     /// Reads `NAME=HOST,...`.
-    pub fn replica(text: &str) -> Result<Wanted, String> {
+    pub fn replica(text: &str) -> Result<Wanted, BadSubject> {
         let (name, hosts) = pair(text, "HOST,...")?;
         let is_host = |host: &str| match host.strip_prefix("*.").unwrap_or(host).parse() {
             Ok(Host::Ip(ip)) => !ip.is_unspecified() && !host.starts_with('*'),
@@ -50,7 +61,7 @@ impl Wanted {
             Err(_) => false,
         };
         if let Some(host) = hosts.iter().find(|host| !is_host(host)) {
-            return Err(format!("{host:?} is not allowed: the IP or DNS name that others connect to, without a port"));
+            return Err(BadSubject::Host(host.clone()));
         }
         // Probes and people on the same machine reach it by these.
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
@@ -58,9 +69,9 @@ impl Wanted {
     }
 
     /// Reads `NAME=ORGANIZATION`.
-    pub fn user(text: &str) -> Result<Wanted, String> {
+    pub fn user(text: &str) -> Result<Wanted, BadSubject> {
         let (name, organizations) = pair(text, "ORGANIZATION")?;
-        let [organization] = organizations.try_into().map_err(|_| "expected exactly one ORGANIZATION")?;
+        let [organization] = organizations.try_into().map_err(|_| BadSubject::Organizations)?;
         Ok(Wanted { name, organization, hosts: Vec::new() })
     }
 
@@ -71,16 +82,15 @@ impl Wanted {
     }
 }
 
-fn pair(text: &str, what: &str) -> Result<(String, Vec<String>), String> {
-    let refused = || format!("expected NAME={what}; NAME is a-z, 0-9 and -, and not ca or cluster-token");
-    let (name, values) = text.split_once('=').ok_or_else(refused)?;
+fn pair(text: &str, what: &'static str) -> Result<(String, Vec<String>), BadSubject> {
+    let (name, values) = text.split_once('=').ok_or(BadSubject::Syntax { values: what })?;
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();
     // The name becomes that of a directory or a Secret, and two of these have another purpose.
     let is_taken = [AUTHORITY, CLUSTER_TOKEN.0].contains(&name);
     let is_name = !name.is_empty() && !is_taken && name.chars().all(is_allowed);
     if !is_name || values.iter().any(String::is_empty) {
-        return Err(refused());
+        return Err(BadSubject::Syntax { values: what });
     }
     Ok((name.to_owned(), values))
 }

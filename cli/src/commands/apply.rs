@@ -45,9 +45,13 @@ pub struct ApplyArgs {
     lenient: bool,
 }
 
-fn set_name(text: &str) -> Result<String, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.allowed)]
+struct BadSetName(#[source] holdfast_server::wire::Invalid);
+
+fn set_name(text: &str) -> Result<String, BadSetName> {
     let name = holdfast_server::wire::name("set", text.to_owned());
-    name.map(|name| name.to_string()).map_err(|invalid| invalid.allowed)
+    name.map(|name| name.to_string()).map_err(BadSetName)
 }
 
 /// The declarations in the ledger, at one revision.

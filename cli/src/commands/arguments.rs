@@ -180,10 +180,15 @@ impl ClientArguments {
     }
 }
 
+/// A duration that is malformed or zero.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected {}, above 0s", duration::ALLOWED)]
+pub struct BadDuration;
+
 /// Reads a duration above zero.
-pub fn span(text: &str) -> Result<Duration, String> {
+pub fn span(text: &str) -> Result<Duration, BadDuration> {
     let millis = duration::parse(text).filter(|millis| *millis > 0);
-    millis.map(Duration::from_millis).ok_or_else(|| format!("expected {}, above 0s", duration::ALLOWED))
+    millis.map(Duration::from_millis).ok_or(BadDuration)
 }
 
 /// The consistency of a read.

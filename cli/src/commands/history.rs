@@ -58,17 +58,22 @@ struct Of {
     observed: Option<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "expected a date, a time and a zone, such as 2026-03-01T14:05:09Z or '2026-03-01 14:05:09+01:00', or @SECONDS \
+     since 1970"
+)]
+struct BadTime(#[source] jiff::Error);
+
 /// A time without a zone is refused, because the log that it comes from may not be in the local one.
-fn time(text: &str) -> Result<Timestamp, String> {
+fn time(text: &str) -> Result<Timestamp, BadTime> {
     let parsed = match text.strip_prefix('@') {
         Some(seconds) if seconds.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') => {
             format!("PT{seconds}S").parse().and_then(Timestamp::from_duration)
         }
         _ => text.parse(),
     };
-    let allowed = "expected a date, a time and a zone, such as 2026-03-01T14:05:09Z or '2026-03-01 14:05:09+01:00', \
-                   or @SECONDS since 1970";
-    parsed.map_err(|_| allowed.to_owned())
+    parsed.map_err(BadTime)
 }
 
 impl Of {

@@ -90,12 +90,12 @@ pub fn qualified(name: &str, namespace: Option<&str>) -> Result<String, Failure>
 }
 
 impl FromStr for Namespaced {
-    type Err = String;
+    type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Namespaced, String> {
+    fn from_str(text: &str) -> Result<Namespaced, &'static str> {
         let (namespace, name) = text.split_once('/').unwrap_or(("default", text));
         if namespace.is_empty() || name.is_empty() || name.contains('/') {
-            return Err("expected NAMESPACE/NAME, or NAME for the default namespace".to_owned());
+            return Err("expected NAMESPACE/NAME, or NAME for the default namespace");
         }
         Ok(Namespaced { namespace: object_name(namespace)?, name: object_name(name)? })
     }

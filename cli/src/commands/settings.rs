@@ -80,15 +80,15 @@ struct Named {
 }
 
 /// Checks how long history is to be kept. It is sent with one unit, which every release reads.
-fn history_age(text: &str) -> Result<String, String> {
+fn history_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis >= 60_000);
-    age.map(duration::format).ok_or_else(|| "expected a duration such as 90d, at least 60s".to_owned())
+    age.map(duration::format).ok_or("expected a duration such as 90d, at least 60s")
 }
 
 /// Checks how long addresses may be kept for lost Pods.
-fn lost_pod_age(text: &str) -> Result<String, String> {
+fn lost_pod_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis <= 365 * 24 * 60 * 60 * 1000);
-    age.map(duration::format).ok_or_else(|| "expected a duration such as 7d, at most 365d".to_owned())
+    age.map(duration::format).ok_or("expected a duration such as 7d, at most 365d")
 }
 
 impl SetArgs {

@@ -34,10 +34,10 @@ struct Subjects {
 
 /// Why a file of bindings cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: {why}", path.display())]
+#[error("{}: {source}", path.display())]
 pub struct BindingsError {
     path: PathBuf,
-    why: String,
+    source: Box<dyn std::error::Error + Send + Sync>,
 }
 
 impl Default for Bindings {
@@ -55,9 +55,9 @@ impl Default for Bindings {
 impl Bindings {
     /// Reads a YAML file such as `{operator: {users: [alice], groups: [platform]}}`.
     pub fn read(path: &Path) -> Result<Bindings, BindingsError> {
-        let failed = |why: String| BindingsError { path: path.to_owned(), why };
-        let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-        serde_saphyr::from_str(&text).map_err(|error| failed(error.to_string()))
+        let failed = |source| BindingsError { path: path.to_owned(), source };
+        let text = std::fs::read_to_string(path).map_err(|error| failed(error.into()))?;
+        serde_saphyr::from_str(&text).map_err(|error| failed(error.into()))
     }
 
     /// The highest role bound to an identity.
@@ -86,10 +86,10 @@ mod tests {
         Identity { user: user.to_owned(), groups: groups.iter().map(|group| (*group).to_owned()).collect() }
     }
 
-    fn read(text: &str) -> Result<Bindings, String> {
+    fn read(text: &str) -> Result<Bindings, BindingsError> {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), text).expect("it is written");
-        Bindings::read(file.path()).map_err(|error| error.to_string())
+        Bindings::read(file.path())
     }
 
     #[test]
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn a_file_with_another_key_is_refused_by_name() {
         for (text, word) in [("operators: {users: [a]}", "operators"), ("admin: {user: [a]}", "user"), ("- a", "")] {
-            let why = read(text).expect_err(text);
+            let why = read(text).expect_err(text).to_string();
             assert!(why.contains(word), "{why}");
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use holdfast_api::connection::{Connect, Hosts};
-use holdfast_api::host::{EndpointUrl, HostPort};
+use holdfast_api::host::{BadHost, EndpointUrl, HostPort};
 use holdfast_api::tls::KeyPairFiles;
 use holdfast_bridge::session::Options;
 use holdfast_bridge::translate::duration;
@@ -121,10 +121,18 @@ fn period(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, 
     Some(span(key, text, default)?).filter(|it| !it.is_zero()).ok_or_else(|| refuse(key, "0s", "at least 1ms"))
 }
 
+#[derive(Debug, thiserror::Error)]
+enum BadCollector {
+    #[error(transparent)]
+    Address(#[from] BadHost),
+    #[error("HOST:PORT of a collector without TLS")]
+    Tls,
+}
+
 /// The address of an OTLP collector, which is often written as a URL.
-fn collector(text: &str) -> Result<String, String> {
-    match text.parse::<EndpointUrl>().map_err(|bad| bad.to_string())? {
-        url if url.needs_tls => Err("HOST:PORT of a collector without TLS".to_owned()),
+fn collector(text: &str) -> Result<String, BadCollector> {
+    match text.parse::<EndpointUrl>()? {
+        url if url.needs_tls => Err(BadCollector::Tls),
         url => Ok(url.address.to_string()),
     }
 }

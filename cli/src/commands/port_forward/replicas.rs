@@ -10,6 +10,17 @@ use crate::failure::Failure;
 /// The name of the container's port that replicas listen on.
 const PORT: &str = "grpc";
 
+/// Why a StatefulSet yields no endpoints.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum BadStatefulSet {
+    #[error("none of its containers has a port named {}", PORT)]
+    PortMissing,
+    #[error("it has no serviceName, so its Pods have no DNS names")]
+    ServiceMissing,
+    #[error("it has no replicas")]
+    ScaledToZero,
+}
+
 /// The name and port of each replica, as the replicas know each other. Their certificates have these names.
 pub async fn endpoints(client: &Client, group: &Namespaced) -> Result<Vec<String>, Failure> {
     let Namespaced { namespace, name } = group;
@@ -25,18 +36,18 @@ pub async fn endpoints(client: &Client, group: &Namespaced) -> Result<Vec<String
     of(&set, group).map_err(|why| Failure::Refused(format!("{what}: {why}")))
 }
 
-fn of(set: &StatefulSet, Namespaced { namespace, name }: &Namespaced) -> Result<Vec<String>, String> {
+fn of(set: &StatefulSet, Namespaced { namespace, name }: &Namespaced) -> Result<Vec<String>, BadStatefulSet> {
     let spec = &set.spec;
     let containers = spec.template.spec.iter().flat_map(|pod| &pod.containers);
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
     let port = ports.find(|port| port.name.as_deref() == Some(PORT));
-    let port = port.ok_or_else(|| format!("none of its containers has a port named {PORT}"))?.container_port;
+    let port = port.ok_or(BadStatefulSet::PortMissing)?.container_port;
     let service = spec.service_name.as_deref().filter(|service| !service.is_empty());
-    let service = service.ok_or("it has no serviceName, so its Pods have no DNS names")?;
+    let service = service.ok_or(BadStatefulSet::ServiceMissing)?;
     let first = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
     let replicas = spec.replicas.unwrap_or(1);
     if replicas < 1 {
-        return Err("it has no replicas".to_owned());
+        return Err(BadStatefulSet::ScaledToZero);
     }
     Ok((first..first + replicas).map(|ordinal| format!("{name}-{ordinal}.{service}.{namespace}.svc:{port}")).collect())
 }
@@ -47,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    fn found(change: impl Fn(&mut Value)) -> Result<Vec<String>, String> {
+    fn found(change: impl Fn(&mut Value)) -> Result<Vec<String>, BadStatefulSet> {
         let mut set = json!({"metadata": {}, "spec": {
             "replicas": 3,
             "serviceName": "peers",
@@ -77,8 +88,8 @@ mod tests {
     #[test]
     fn a_statefulset_of_something_else_is_refused_with_the_reason() {
         let port = |spec: &mut Value| spec["template"]["spec"]["containers"][1]["ports"][1]["name"] = json!("http");
-        assert_eq!(found(port), Err("none of its containers has a port named grpc".to_owned()));
-        assert!(found(|spec| spec["serviceName"] = Value::Null).is_err_and(|why| why.contains("serviceName")));
-        assert_eq!(found(|spec| spec["replicas"] = json!(0)), Err("it has no replicas".to_owned()));
+        assert_eq!(found(port), Err(BadStatefulSet::PortMissing));
+        assert_eq!(found(|spec| spec["serviceName"] = Value::Null), Err(BadStatefulSet::ServiceMissing));
+        assert_eq!(found(|spec| spec["replicas"] = json!(0)), Err(BadStatefulSet::ScaledToZero));
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! No PVC is deleted, so this works with any storage. It may be repeated after an interruption at any step.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -210,9 +211,9 @@ impl Replicas {
                 }
                 promote().await.map(drop)
             };
-            retry(&format!("adding {other}"), async || joined().await.map_err(|why| why.to_string())).await?;
+            retry(&format!("adding {other}"), joined).await?;
         }
-        let read = async || client.member_list(v1::MemberListRequest {}).await.map(drop).map_err(|why| why.to_string());
+        let read = async || client.member_list(v1::MemberListRequest {}).await.map(drop);
         retry("holdfast member list", read).await?;
         self.scale(self.size, json!({FOUNDER: null})).await?;
         say(format_args!("restored: the members are {}", names.join(", ")))
@@ -246,8 +247,8 @@ impl Replicas {
     }
 
     async fn gone(&self, pod: &str) -> Result<(), Failure> {
-        let is_gone = async || match self.pods().get_opt(pod).await.map_err(|error| cause(&error))? {
-            Some(_) => Err("it has not stopped".to_owned()),
+        let is_gone = async || match self.pods().get_opt(pod).await.map_err(PodWaitError::Api)? {
+            Some(_) => Err(PodWaitError::Running),
             None => Ok(()),
         };
         retry(&format!("Pod {pod}"), is_gone).await
@@ -256,9 +257,9 @@ impl Replicas {
     /// The phase of a Pod, once it has started.
     async fn phase(&self, pod: &str) -> Result<String, Failure> {
         let started = async || {
-            let read = self.pods().get(pod).await.map_err(|error| cause(&error))?;
+            let read = self.pods().get(pod).await.map_err(PodWaitError::Api)?;
             let phase = read.status.and_then(|status| status.phase).filter(|phase| phase != "Pending");
-            phase.ok_or_else(|| format!("it is Pending: see `kubectl -n {} describe pod {pod}`", self.namespace))
+            phase.ok_or_else(|| PodWaitError::Pending { namespace: self.namespace.clone(), pod: pod.to_owned() })
         };
         retry(&format!("Pod {pod}"), started).await
     }
@@ -335,8 +336,19 @@ fn failed(what: &str) -> impl Fn(kube::Error) -> Failure {
     move |error| Failure::Refused(format!("{what}: {}", cause(&error)))
 }
 
+/// Why a Pod is not yet in the awaited state.
+#[derive(Debug, thiserror::Error)]
+enum PodWaitError {
+    #[error("{}", cause(.0))]
+    Api(#[source] kube::Error),
+    #[error("it has not stopped")]
+    Running,
+    #[error("it is Pending: see `kubectl -n {namespace} describe pod {pod}`")]
+    Pending { namespace: String, pod: String },
+}
+
 /// Repeats an attempt until it succeeds, or fails with its last error after [`PATIENCE`].
-async fn retry<T>(what: &str, attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, Failure> {
+async fn retry<T, E: Display>(what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> Result<T, Failure> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         match attempt().await {

@@ -109,8 +109,8 @@ pub struct RestoreArgs {
     target: Target,
 }
 
-fn address(text: &str) -> Result<String, String> {
-    wire::host_and_port("address", text.to_owned()).map_err(|invalid| invalid.to_string())
+fn address(text: &str) -> Result<String, wire::Invalid> {
+    wire::host_and_port("address", text.to_owned())
 }
 
 /// Runs `recover`.
