@@ -347,7 +347,8 @@ impl Sessions {
                 ))),
                 _ => Err(AddressState::Waiting(node.clone(), "no agent there hosts Egress IPs".to_owned())),
             },
-            Place::Static(owner) => Sessions::owner(address, owner, decided, listings).map_err(AddressState::Blocked),
+            Place::Static(owner) => Sessions::owner(address, owner, decided, listings)
+                .map_err(|error| AddressState::Blocked(error.to_string())),
         }
     }
 
@@ -357,28 +358,41 @@ impl Sessions {
         owner: &Owner,
         decided: &Placements,
         listings: &Listings<'a>,
-    ) -> Result<(&'a Name, &'a Agent), String> {
+    ) -> Result<(&'a Name, &'a Agent), StaticOwnerError> {
         let hosts = |agent: &Agent| agent.may_hold.as_ref().is_some_and(|held| held.contains(&address));
         let mut owners = listings.get(&address).cloned().unwrap_or_default();
-        let first = owners.first().map(|(node, _)| *node).ok_or(format!("no Node has {address} on an interface"))?;
+        let first = owners.first().map(|(node, _)| *node).ok_or(StaticOwnerError::Absent { address })?;
         owners.retain(|(node, _)| decided.nodes.get(*node).is_some_and(|host| !host.is_drained));
         match owner {
-            _ if owners.is_empty() => return Err(format!("Node {first} has {address}, but is drained")),
+            _ if owners.is_empty() => return Err(StaticOwnerError::Drained { address, node: first.clone() }),
             Owner::Only(named) => owners.retain(|(node, _)| *node == named),
             Owner::Any if !owners.iter().any(|(_, agent)| hosts(agent)) => {}
             Owner::Any | Owner::Unknown => owners.retain(|(_, agent)| hosts(agent)),
         }
         match (&owners[..], owner) {
             ([only], _) => Ok(*only),
-            ([(one, _), (other, _), ..], _) => Err(format!(
-                "several Nodes have {address}: {one} and {other}: name one in the annotation holdfast.dev/static-node"
-            )),
-            ([], Owner::Only(named)) => {
-                Err(format!("holdfast.dev/static-node names Node {named}, which is drained or lacks {address}"))
+            ([(one, _), (other, _), ..], _) => {
+                Err(StaticOwnerError::Ambiguous { address, one: Name::clone(one), other: Name::clone(other) })
             }
-            ([], _) => Err("the leader has not listed the Egresses yet".to_owned()),
+            ([], Owner::Only(named)) => Err(StaticOwnerError::Misnamed { address, node: named.clone() }),
+            ([], _) => Err(StaticOwnerError::Unlisted),
         }
     }
+}
+
+/// Why no Node hosts a static egress IP.
+#[derive(Debug, thiserror::Error)]
+enum StaticOwnerError {
+    #[error("no Node has {address} on an interface")]
+    Absent { address: IpAddr },
+    #[error("Node {node} has {address}, but is drained")]
+    Drained { address: IpAddr, node: Name },
+    #[error("several Nodes have {address}: {one} and {other}: name one in the annotation holdfast.dev/static-node")]
+    Ambiguous { address: IpAddr, one: Name, other: Name },
+    #[error("holdfast.dev/static-node names Node {node}, which is drained or lacks {address}")]
+    Misnamed { address: IpAddr, node: Name },
+    #[error("the leader has not listed the Egresses yet")]
+    Unlisted,
 }
 
 /// The state of an IP that is assigned to a Node, by the Node's report of it. `silence` says why that may be outdated.

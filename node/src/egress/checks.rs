@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use holdfast_api::v1;
 use ipnet::IpNet;
@@ -11,12 +12,10 @@ use ipnet::IpNet;
 use super::advertiser::Advertising;
 use super::desired_state::Pool;
 use super::plan::Plan;
-use super::routing::{check_vlan, is_on_no_lan, leaves_cluster, link_for};
+use super::routing::{ExitError, check_vlan, is_on_no_lan, leaves_cluster, link_for};
 use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
 
-const RPFILTER: &str = "firewalld's strict IPv6 rpfilter drops packets from the tunnel: set IPv6_rpfilter=no in \
-                        /etc/firewalld/firewalld.conf (or IPv6_rpfilter=loose from firewalld 2.2), and restart it";
 const KEEP: &str = "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
 
 /// What the checks need besides the plan.
@@ -28,7 +27,53 @@ pub struct Settings<'a> {
     pub silent_gateways: &'a [String],
     pub advertising: Advertising,
     pub tunnel_error: Option<&'a io::Error>,
-    pub vlan_errors: &'a BTreeMap<u16, io::Error>,
+    pub vlan_errors: &'a BTreeMap<u16, Arc<io::Error>>,
+}
+
+/// A setting or state of the Node that breaks Egress traffic.
+#[derive(Debug, thiserror::Error)]
+enum NodeFault<'a> {
+    #[error(transparent)]
+    Exit(#[from] ExitError),
+    #[error("{0}")]
+    Tunnel(&'a io::Error),
+    #[error("{0}")]
+    Advertising(&'a str),
+    #[error("the route link {link} is down, or cannot be created")]
+    RouteLinkDown { link: &'a str },
+    #[error("the interface {link} has no carrier")]
+    NoCarrier { link: &'a str },
+    #[error("no interface with carrier has an {version} route out of the cluster")]
+    NoRoute { version: &'static str },
+    #[error("the gateway {gateway} does not answer on {link}: {} in --egress-interface", suggest_gateway_fix(*vlan))]
+    GatewayUnreachable { gateway: IpAddr, link: &'a str, vlan: Option<u16> },
+    #[error("IPv6 is disabled on {link}")]
+    Ipv6Disabled { link: &'a str },
+    #[error("forwarding is off: set net.{key}=1")]
+    ForwardingOff { key: String },
+    #[error("forwarding is off on {link}: set {}=1", sysctl_key(link, "forwarding"))]
+    LinkForwardingOff { link: &'a str },
+    #[error(
+        "{link} has no default route, so its strict rp_filter drops replies: set {}=2",
+        sysctl_key(link, "rp_filter")
+    )]
+    StrictRpFilter { link: &'a str },
+    #[error(
+        "with src_valid_mark, strict rp_filter drops traffic routed through {link}: set net.ipv4.conf.all.rp_filter=2"
+    )]
+    SrcValidMark { link: &'a str },
+    #[error(
+        "firewalld's strict IPv6 rpfilter drops packets from the tunnel: set IPv6_rpfilter=no in \
+         /etc/firewalld/firewalld.conf (or IPv6_rpfilter=loose from firewalld 2.2), and restart it"
+    )]
+    StrictFirewalld,
+}
+
+fn suggest_gateway_fix(vlan: Option<u16>) -> String {
+    match vlan {
+        Some(id) => format!("allow VLAN {id} on the Node's switch port, or name the trunk"),
+        None => "set the pool's subnetInfo.vlan, give the right interface an address there, or name it".to_owned(),
+    }
 }
 
 pub fn sysctl(name: &str) -> Option<u32> {
@@ -39,12 +84,15 @@ impl Plan<'_> {
     pub fn health(&self, node: &str, settings: &Settings) -> v1::NodeHealth {
         let unserved = self.checked_pools(node).filter_map(|pool| {
             let why = pool.addresses.iter().find_map(|address| self.check_address(*address, pool, settings).err())?;
-            Some((pool.name.clone(), why))
+            Some((pool.name.clone(), why.to_string()))
         });
         let [ipv4_fault, ipv6_fault] = Family::BOTH.map(|family| {
             let pods = self.local_pods().filter(|(address, pod)| pod.is_selected() && Family::of(*address) == family);
             let uses_tunnel = pods.map(|(_, pod)| pod.egress_nodes().next().is_some()).max();
-            uses_tunnel.and_then(|it| check_family(family, it, settings).err()).unwrap_or_default()
+            uses_tunnel
+                .and_then(|it| check_family(family, it, settings).err())
+                .map(|fault| fault.to_string())
+                .unwrap_or_default()
         });
         let mut listed = self.orders.nodes.get(node).into_iter().flatten();
         let taken = listed.find(|address| self.network.ours().any(|it| it.network.addr() == **address));
@@ -111,14 +159,19 @@ impl Plan<'_> {
         settings.advertising.link.as_deref().filter(|_| is_on_no_lan(self.network, address, pool.gateway))
     }
 
-    fn check_routed(&self, family: Family, route_link: &str, settings: &Settings) -> Result<(), String> {
+    fn check_routed<'a>(
+        &'a self,
+        family: Family,
+        route_link: &'a str,
+        settings: &'a Settings,
+    ) -> Result<(), NodeFault<'a>> {
         let (network, version) = (self.network, family.pick("IPv4", "IPv6"));
         let of_link = |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", directory(family)));
         if !network.link_named(route_link).is_some_and(|link| network.has_carrier(link)) {
-            return Err(format!("the route link {route_link} is down, or cannot be created"));
+            return Err(NodeFault::RouteLinkDown { link: route_link });
         }
         if family == Family::V6 && of_link(route_link, "disable_ipv6") == Some(1) {
-            return Err(format!("IPv6 is disabled on {route_link}"));
+            return Err(NodeFault::Ipv6Disabled { link: route_link });
         }
         check_family(family, true, settings)?;
         let routes = network.main_routes.iter().filter(|it| Family::of(it.destination.addr()) == family);
@@ -128,17 +181,19 @@ impl Plan<'_> {
             links.iter().filter(|link| network.has_carrier(**link)).map(|link| network.links[link].name.as_str());
         let working: Vec<_> = working.collect();
         if working.is_empty() {
-            return Err(format!("no interface with carrier has an {version} route out of the cluster"));
+            return Err(NodeFault::NoRoute { version });
         }
         // A reply may come in by any of them.
         if let Some(name) = working.into_iter().find(|it| family == Family::V4 && of_link(it, "forwarding") == Some(0))
         {
-            return Err(format!("forwarding is off on {name}: set {}=1", sysctl_key(name, "forwarding")));
+            return Err(NodeFault::LinkForwardingOff { link: name });
         }
-        settings.advertising.faults[family.pick(0, 1)].clone().map_or(Ok(()), Err)
+        settings.advertising.faults[family.pick(0, 1)]
+            .as_deref()
+            .map_or(Ok(()), |fault| Err(NodeFault::Advertising(fault)))
     }
 
-    fn check_address(&self, address: IpAddr, pool: &Pool, settings: &Settings) -> Result<(), String> {
+    fn check_address<'a>(&'a self, address: IpAddr, pool: &Pool, settings: &'a Settings) -> Result<(), NodeFault<'a>> {
         if let Some(route_link) = self.route_link(address, pool, settings) {
             return self.check_routed(Family::of(address), route_link, settings);
         }
@@ -148,32 +203,18 @@ impl Plan<'_> {
         let family = Family::of(address);
         let of_link = |link: &str, setting| (settings.sysctl)(&format!("{}/conf/{link}/{setting}", directory(family)));
         if !self.network.has_carrier(link) {
-            return Err(format!("the interface {name} has no carrier"));
+            return Err(NodeFault::NoCarrier { link: name });
         }
         if let Some(gateway) = pool.gateway.filter(|it| settings.silent_gateways.contains(&it.addr().to_string())) {
-            let remedy = match pool.vlan {
-                Some(id) => format!("allow VLAN {id} on the Node's switch port, or name the trunk"),
-                None => {
-                    "set the pool's subnetInfo.vlan, give the right interface an address there, or name it".to_owned()
-                }
-            };
-            return Err(format!(
-                "the gateway {} does not answer on {name}: {remedy} in --egress-interface",
-                gateway.addr()
-            ));
+            return Err(NodeFault::GatewayUnreachable { gateway: gateway.addr(), link: name, vlan: pool.vlan });
         }
         check_family(family, true, settings)?;
         let defaults = self.network.main_routes.iter().filter(|it| it.destination == family.everything());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         match family {
-            Family::V4 if of_link(name, "forwarding") == Some(0) => {
-                Err(format!("forwarding is off on {name}: set {}=1", sysctl_key(name, "forwarding")))
-            }
+            Family::V4 if of_link(name, "forwarding") == Some(0) => Err(NodeFault::LinkForwardingOff { link: name }),
             Family::V4 if is_second && of_link(name, "rp_filter").max(of_link("all", "rp_filter")) == Some(1) => {
-                Err(format!(
-                    "{name} has no default route, so its strict rp_filter drops replies: set {}=2",
-                    sysctl_key(name, "rp_filter")
-                ))
+                Err(NodeFault::StrictRpFilter { link: name })
             }
             // The routing rules have no exception for a bridge.
             Family::V4
@@ -181,12 +222,9 @@ impl Plan<'_> {
                     && self.bridge_at(link).is_some()
                     && ["src_valid_mark", "rp_filter"].iter().all(|it| of_link("all", it) == Some(1)) =>
             {
-                Err(format!(
-                    "with src_valid_mark, strict rp_filter drops traffic routed through {name}: set \
-                     net.ipv4.conf.all.rp_filter=2"
-                ))
+                Err(NodeFault::SrcValidMark { link: name })
             }
-            Family::V6 if of_link(name, "disable_ipv6") == Some(1) => Err(format!("IPv6 is disabled on {name}")),
+            Family::V6 if of_link(name, "disable_ipv6") == Some(1) => Err(NodeFault::Ipv6Disabled { link: name }),
             _ => Ok(()),
         }
     }
@@ -201,16 +239,16 @@ fn directory(family: Family) -> &'static str {
     family.pick("ipv4", "ipv6")
 }
 
-fn check_family(family: Family, uses_tunnel: bool, settings: &Settings) -> Result<(), String> {
+fn check_family<'a>(family: Family, uses_tunnel: bool, settings: &Settings<'a>) -> Result<(), NodeFault<'a>> {
     if let Some(error) = settings.tunnel_error.filter(|_| uses_tunnel) {
-        return Err(error.to_string());
+        return Err(NodeFault::Tunnel(error));
     }
     // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
     let link = if uses_tunnel && family == Family::V4 { Some(tunnel::NAME) } else { None };
     let names = ["all"].into_iter().chain(link).map(|link| format!("{}/conf/{link}/forwarding", directory(family)));
     match names.into_iter().find(|name| (settings.sysctl)(name) == Some(0)) {
-        Some(name) => Err(format!("forwarding is off: set net.{}=1", name.replace('/', "."))),
-        None if uses_tunnel && family == Family::V6 && settings.has_strict_firewalld => Err(RPFILTER.to_owned()),
+        Some(name) => Err(NodeFault::ForwardingOff { key: name.replace('/', ".") }),
+        None if uses_tunnel && family == Family::V6 && settings.has_strict_firewalld => Err(NodeFault::StrictFirewalld),
         None => Ok(()),
     }
 }

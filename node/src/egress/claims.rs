@@ -14,7 +14,7 @@ use super::desired_state::DesiredState;
 use super::fence::Epochs;
 use super::lifetimes::Placed;
 use super::options::GatewayOptions;
-use super::routing::{Exit, is_on_no_lan};
+use super::routing::{Exit, ExitError, is_on_no_lan};
 use crate::netlink::network::Network;
 use crate::netlink::routing;
 use crate::netlink::socket::Netlink;
@@ -83,7 +83,7 @@ impl Claims {
         &mut self,
         orders: &DesiredState,
         network: &Network,
-        exits: BTreeMap<IpAddr, Result<Exit, String>>,
+        exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
         is_leased: bool,
     ) -> BTreeMap<IpAddr, Exit> {
         let (now, mut clear) = (Instant::now(), BTreeMap::new());
@@ -105,7 +105,7 @@ impl Claims {
                 claim.announce();
             }
             match exit {
-                Err(why) => claim.obstruct(why, now),
+                Err(error) => claim.obstruct(error.to_string(), now),
                 Ok(exit) => {
                     if !is_on_lan && !claim.is_carried() {
                         claim.phase = Phase::Clear;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use holdfast_api::v1;
 use ipnet::IpNet;
@@ -30,13 +31,39 @@ pub struct Exit {
     pub is_routed: bool,
 }
 
+/// Why an egress IP has no [`Exit`].
+#[derive(Debug, thiserror::Error)]
+pub enum ExitError {
+    #[error("the IP is no longer on any interface")]
+    StaticIpRemoved,
+    #[error("another program has added the IP to an interface of this Node")]
+    ForeignAddress,
+    #[error(transparent)]
+    RouteLink(Arc<io::Error>),
+    #[error("VLAN {id} has no link: {source}")]
+    VlanLink { id: u16, source: Arc<io::Error> },
+    #[error("no interface is in VLAN {id}")]
+    VlanMissing { id: u16 },
+    #[error("interface {name} does not exist")]
+    InterfaceMissing { name: String },
+    #[error(
+        "no interface is on the subnet of {address}: set the pool's subnetInfo, select the Node by a BGPPolicy, or \
+         set the agent's --egress-route-link or --egress-interface"
+    )]
+    SubnetMissing { address: IpAddr },
+    #[error("the agent's --mark-mask has too few bits for another gateway")]
+    MarksExhausted,
+    #[error("cannot route through gateway {gateway}: {source}")]
+    Route { gateway: IpAddr, source: io::Error },
+}
+
 pub struct Routing {
     /// The tunnel's MTU, or why there is no tunnel.
     pub tunnel: io::Result<u32>,
     /// The exit of each assigned address, or why it has none.
-    pub exits: BTreeMap<IpAddr, Result<Exit, String>>,
+    pub exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
     /// Why the links of some VLANs cannot be set up.
-    pub vlan_errors: BTreeMap<u16, io::Error>,
+    pub vlan_errors: BTreeMap<u16, Arc<io::Error>>,
 }
 
 impl Routing {
@@ -54,10 +81,11 @@ impl Routing {
         let vlans = orders.vlans.get(node).into_iter().flatten().copied().chain(assigned).collect();
         let trunk = find_main_uplink(network, node, options, orders).map(|it| vlan::find_trunk(network, it));
         let vlan_errors = vlan::reconcile_links(netlink, network, trunk, &vlans)?;
+        let vlan_errors = vlan_errors.into_iter().map(|(id, error)| (id, Arc::new(error))).collect();
         if advertised_on.is_none() {
             route_link::remove(netlink, network)?;
         }
-        let route_link = advertised_on.map(|name| route_link::put(netlink, network, name).map_err(|it| it.to_string()));
+        let route_link = advertised_on.map(|name| route_link::put(netlink, network, name).map_err(Arc::new));
         let tunnel =
             wanted_tunnel(network, node, options, orders).and_then(|it| Ok((it.put(netlink, network)?, it.mtu)));
         let mut tables =
@@ -132,25 +160,27 @@ pub fn link_for(
     address: IpAddr,
     gateway: Option<IpNet>,
     vlan: Option<u16>,
-) -> Result<u32, String> {
+) -> Result<u32, ExitError> {
     if let Some(id) = vlan {
         let is_on_subnet = |link: u32| network.lan_of(address).is_some_and(|it| it.link == link);
         let best = vlan::find_links(network, id).min_by_key(|link| !is_on_subnet(*link));
-        return best.ok_or_else(|| format!("no interface is in VLAN {id}"));
+        return best.ok_or(ExitError::VlanMissing { id });
     }
     match (network.lan_of(address), &options.interface) {
         (Some(near), _) => Ok(near.link),
-        (None, Some(name)) => network.link_named(name).ok_or(format!("interface {name} does not exist")),
-        (None, None) => gateway.and_then(|it| network.route_to(it.addr())).map(|route| route.link).ok_or(format!(
-            "no interface is on the subnet of {address}: set the pool's subnetInfo, select the Node by a BGPPolicy, or \
-             set the agent's --egress-route-link or --egress-interface"
-        )),
+        (None, Some(name)) => {
+            network.link_named(name).ok_or_else(|| ExitError::InterfaceMissing { name: name.clone() })
+        }
+        (None, None) => gateway
+            .and_then(|it| network.route_to(it.addr()))
+            .map(|route| route.link)
+            .ok_or(ExitError::SubnetMissing { address }),
     }
 }
 
-pub fn check_vlan(errors: &BTreeMap<u16, io::Error>, vlan: Option<u16>) -> Result<(), String> {
+pub fn check_vlan(errors: &BTreeMap<u16, Arc<io::Error>>, vlan: Option<u16>) -> Result<(), ExitError> {
     let failed = vlan.and_then(|id| errors.get_key_value(&id));
-    failed.map_or(Ok(()), |(id, error)| Err(format!("VLAN {id} has no link: {error}")))
+    failed.map_or(Ok(()), |(id, error)| Err(ExitError::VlanLink { id: *id, source: error.clone() }))
 }
 
 /// Whether a route has destinations outside the cluster.
@@ -181,31 +211,30 @@ struct Tables<'a> {
     network: &'a Network,
     options: &'a GatewayOptions,
     /// The route link of a Node that advertises addresses, or why it is missing.
-    route_link: Option<Result<u32, String>>,
-    vlan_errors: BTreeMap<u16, io::Error>,
+    route_link: Option<Result<u32, Arc<io::Error>>>,
+    vlan_errors: BTreeMap<u16, Arc<io::Error>>,
     routes: Vec<Route>,
     rules: Vec<MarkRule>,
 }
 
 impl Tables<'_> {
-    fn exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, String> {
+    fn exit(&mut self, address: IpAddr, assignment: &v1::Assignment) -> Result<Exit, ExitError> {
         let (network, gateway) = (self.network, assignment.gateway.parse::<IpNet>().ok());
         match (network.theirs().find(|it| it.network.addr() == address), assignment.epoch) {
             (Some(own), 0) => return Ok(Exit { link: own.link, way: RouteClass::DIRECT, is_routed: false }),
-            (None, 0) => return Err("the IP is no longer on any interface".to_owned()),
-            (Some(_), _) => return Err("another program has added the IP to an interface of this Node".to_owned()),
+            (None, 0) => return Err(ExitError::StaticIpRemoved),
+            (Some(_), _) => return Err(ExitError::ForeignAddress),
             (None, _) => {}
         }
         if let Some(link) = self.route_link.clone().filter(|_| is_on_no_lan(network, address, gateway)) {
-            return Ok(Exit { link: link?, way: RouteClass::DIRECT, is_routed: true });
+            return Ok(Exit { link: link.map_err(ExitError::RouteLink)?, way: RouteClass::DIRECT, is_routed: true });
         }
         let vlan = vlan_id(assignment.vlan);
         check_vlan(&self.vlan_errors, vlan)?;
         let link = link_for(network, self.options, address, gateway, vlan)?;
         let Some(gateway) = gateway else { return Ok(Exit { link, way: RouteClass::DIRECT, is_routed: false }) };
-        let way = self.way(link, gateway).ok_or("the agent's --mark-mask has too few bits for another gateway")?;
-        self.fill(way, link, gateway)
-            .map_err(|error| format!("cannot route through gateway {}: {error}", gateway.addr()))?;
+        let way = self.way(link, gateway).ok_or(ExitError::MarksExhausted)?;
+        self.fill(way, link, gateway).map_err(|source| ExitError::Route { gateway: gateway.addr(), source })?;
         Ok(Exit { link, way, is_routed: false })
     }
 

@@ -63,8 +63,8 @@ impl Runtime {
                 }
                 order = order => match order {
                     Ok(order) => Input::Order(Box::new(order)),
-                    Err(why) => {
-                        self.drop_stream(&mut leader, why);
+                    Err(error) => {
+                        self.drop_stream(&mut leader, error.to_string());
                         Input::StreamEnded
                     }
                 },

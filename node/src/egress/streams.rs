@@ -26,6 +26,17 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The most reports that wait to be sent.
 const UNSENT_MAX: usize = 64;
 
+/// Why the stream to the leader has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum StreamError {
+    #[error("the stream to the leader is full or closed")]
+    Send,
+    #[error("{}", .0.message())]
+    Receive(#[from] Status),
+    #[error("the leader closed the stream")]
+    Closed,
+}
+
 /// The stream to the replica that reports being the leader. Dropping it opens a new one, on a new connection.
 pub struct Leader {
     pub welcome: Welcome,
@@ -43,13 +54,13 @@ impl Leader {
         self.is_broken = self.is_broken || self.requests.try_send(request).is_err();
     }
 
-    pub async fn order(&mut self) -> Result<NodeOrder, String> {
+    pub async fn order(&mut self) -> Result<NodeOrder, StreamError> {
         if self.is_broken {
-            return Err("the stream to the leader is full or closed".to_owned());
+            return Err(StreamError::Send);
         }
         loop {
-            let response = self.responses.message().await.map_err(|status| status.message().to_owned())?;
-            if let Some(Response::Order(order)) = response.ok_or("the leader closed the stream")?.response {
+            let response = self.responses.message().await?;
+            if let Some(Response::Order(order)) = response.ok_or(StreamError::Closed)?.response {
                 return Ok(order);
             }
         }
