@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use futures::future::join_all;
 use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::Store;
 use holdfast_statemachine::store::KindDigests;
+use parking_lot::Mutex;
 
 use super::checkpoints::Checkpoints;
+use super::error::CompareError;
 use super::marks::KEPT;
 use super::rows::{RowSurvey, before};
 use crate::error::Error;
@@ -87,7 +88,7 @@ impl Comparison {
 
     /// Compares the rows of all members as leader, and notifies each one that differs from the majority. A member that
     /// was stopped for that before is reported as it was then.
-    pub(crate) async fn compare_rows(&self, deadline: Instant) -> Result<pb::CompareResponse, String> {
+    pub(crate) async fn compare_rows(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
         let mut compared = self.rows.compare(deadline).await?;
         let metrics = &self.telemetry.metrics;
         if compared.has_majority {
@@ -117,11 +118,11 @@ impl Comparison {
     }
 
     /// Has the leader compare the rows, whichever replica it is.
-    pub(crate) async fn ask_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, String> {
+    pub(crate) async fn ask_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
         let Some((node, leader)) = self.members.other_leader() else { return self.compare_rows(deadline).await };
-        let mut client = self.peers.messages(&leader.address).map_err(|status| status.message().to_owned())?;
+        let mut client = self.peers.messages(&leader.address)?;
         let request = pb::CompareRequest { route: Some(self.peers.route(node)), timeout_ms: millis_until(deadline) };
-        let answer = async { client.compare(request).await.map_err(|status| status.message().to_owned()) };
+        let answer = async { client.compare(request).await.map_err(CompareError::Call) };
         Ok(before(deadline, answer).await?.into_inner())
     }
 
@@ -197,7 +198,7 @@ impl Comparison {
 
     async fn compare_rows_within(&self, time: Duration) {
         let compared = self.compare_rows(Instant::now() + time).await;
-        if let Some(why) = compared.map_or_else(Some, |compared| left_out(&compared)) {
+        if let Some(why) = compared.map_or_else(|error| Some(error.to_string()), |compared| left_out(&compared)) {
             self.telemetry.metrics.comparisons_failed.inc();
             tracing::warn!(why, "failed to compare the members' ledger rows");
         }

@@ -3,13 +3,15 @@
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use holdfast_statemachine::store::{RowDigests, SnapshotScan, StoreError};
 use parking_lot::Mutex;
-use holdfast_statemachine::store::{RowDigests, SnapshotScan};
+
+use super::error::CompareError;
 
 /// How long the rows of a mark can be asked for. They take memory until then.
 pub(super) const KEPT: Duration = Duration::from_mins(1);
 
-type Rows = Result<Arc<RowDigests>, String>;
+type Rows = Result<Arc<RowDigests>, Arc<StoreError>>;
 /// Rows are read when they are first asked for, so a mark that is applied again after a restart costs nothing.
 type LazyRows = LazyLock<Rows, Box<dyn FnOnce() -> Rows + Send>>;
 
@@ -31,21 +33,22 @@ struct Mark {
 impl Marks {
     /// A mark was applied, and this scan began there.
     pub(crate) fn applied(&self, index: u64, scan: SnapshotScan) {
-        let read = move || RowDigests::read(scan).map(Arc::new).map_err(|error| error.to_string());
-        *self.latest.lock() = Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
+        let read = move || RowDigests::read(scan).map(Arc::new).map_err(Arc::new);
+        *self.latest.lock() =
+            Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
     }
 
     /// The rows at a mark that is applied.
-    pub(super) async fn rows(&self, index: u64) -> Rows {
+    pub(super) async fn rows(&self, index: u64) -> Result<Arc<RowDigests>, CompareError> {
         let turn = self.reading.clone().lock_owned().await;
         let rows = self.latest.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
-        let rows = rows.ok_or_else(|| format!("the replica no longer has its rows as of entry {index}"))?;
+        let rows = rows.ok_or(CompareError::MarkExpired { index })?;
         let read = tokio::task::spawn_blocking(move || {
             // The scan goes on when its caller gives up.
             let _turn = turn;
             LazyRows::force(&rows).clone()
         });
-        read.await.map_err(|panicked| panicked.to_string())?
+        read.await?.map_err(CompareError::Store)
     }
 
     /// Forgets a mark that is too old.

@@ -14,6 +14,7 @@
 
 mod checkpoints;
 mod comparison;
+mod error;
 mod files;
 mod marks;
 mod rows;

@@ -12,6 +12,7 @@ use holdfast_statemachine::Key;
 use holdfast_statemachine::store::RowDigests;
 use tokio::sync::{Mutex, watch};
 
+use super::error::CompareError;
 use super::marks::Marks;
 use crate::election::Leadership;
 use crate::network::members::Members;
@@ -40,33 +41,34 @@ pub(crate) struct RowSurvey {
 
 impl RowSurvey {
     /// Compares each member with the majority, or with the first one that answers if there is no majority.
-    pub(super) async fn compare(&self, deadline: Instant) -> Result<pb::CompareResponse, String> {
+    pub(super) async fn compare(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
         let turn = tokio::time::timeout_at(deadline.into(), self.turn.lock()).await;
-        let _turn = turn.map_err(|_| "another comparison is in progress".to_owned())?;
+        let _turn = turn.map_err(|_| CompareError::InProgress)?;
         let index = before(deadline, self.mark()).await?;
         let members = self.members.all();
         // A member that is silent leaves time for the rows of those that differ.
         let halfway = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
         let asked: Vec<_> = members.iter().map(|(node, ..)| self.ask(*node, index, None, halfway)).collect();
-        let digests: Vec<Result<Bytes, String>> =
-            join_all(asked).await.into_iter().map(|answer| answer.map(|answer| answer.digest)).collect();
+        let answers = join_all(asked).await;
+        let digests: Vec<Option<&Bytes>> =
+            answers.iter().map(|answer| answer.as_ref().ok().map(|it| &it.digest)).collect();
         let voters: Vec<usize> = (0..members.len()).filter(|at| members[*at].2).collect();
         let majority = voters.iter().copied().find(|at| {
             let alike = voters.iter().filter(|other| digests[**other] == digests[*at]);
-            digests[*at].is_ok() && alike.count() > voters.len() / 2
+            digests[*at].is_some() && alike.count() > voters.len() / 2
         });
-        let reference = majority.or_else(|| digests.iter().position(Result::is_ok)).unwrap_or(0);
+        let reference = majority.or_else(|| digests.iter().position(Option::is_some)).unwrap_or(0);
         let mut compared = Vec::new();
-        for ((node, member, voter), digest) in members.iter().zip(&digests) {
+        for ((node, member, voter), answer) in members.iter().zip(&answers) {
             let mut difference = None;
-            if digest.is_ok() && *digest != digests[reference] {
+            if answer.as_ref().is_ok_and(|answer| Some(&answer.digest) != digests[reference]) {
                 let (other, known, _) = &members[reference];
                 let whose = if majority.is_some() { "the majority" } else { known.name.as_str() };
                 let rows = self.differing(*node, *other, index, deadline).await;
                 let rows = rows.map_or_else(|why| format!("cannot compare its rows: {why}"), |keys| describe(&keys));
                 difference = Some(format!("at entry {index} its ledger differs from that of {whose}; {rows}"));
             }
-            let (name, unknown) = (member.name.clone(), digest.as_ref().err().cloned());
+            let (name, unknown) = (member.name.clone(), answer.as_ref().err().map(ToString::to_string));
             compared.push(pb::ComparedMember { node: *node, name, difference, unknown, voter: *voter });
         }
         Ok(pb::CompareResponse { index, members: compared, has_majority: majority.is_some() })
@@ -78,7 +80,7 @@ impl RowSurvey {
         index: u64,
         after: Option<Bytes>,
         deadline: Instant,
-    ) -> Result<pb::RowsResponse, String> {
+    ) -> Result<pb::RowsResponse, CompareError> {
         let mut applied = self.applied.clone();
         let read = async {
             // An error means that the replica stops, and then it has no such mark.
@@ -96,21 +98,27 @@ impl RowSurvey {
         Ok(answer)
     }
 
-    async fn mark(&self) -> Result<u64, String> {
+    async fn mark(&self) -> Result<u64, CompareError> {
         if self.leadership.term().is_none() || self.leadership.is_transferring() {
-            return Err("the contacted replica is not the leader".to_owned());
+            return Err(CompareError::NotLeader);
         }
-        self.watermark.admit(&[]).map_err(|error| error.to_string())?;
+        self.watermark.admit(&[]).map_err(CompareError::Watermark)?;
         let written = self.raft.client_write(Proposal::mark()).await;
-        written.map(|written| written.log_id.index).map_err(|error| error.to_string())
+        written.map(|written| written.log_id.index).map_err(|error| CompareError::MarkNotWritten(Box::new(error)))
     }
 
-    async fn differing(&self, a: NodeId, b: NodeId, index: u64, deadline: Instant) -> Result<BTreeSet<Key>, String> {
+    async fn differing(
+        &self,
+        a: NodeId,
+        b: NodeId,
+        index: u64,
+        deadline: Instant,
+    ) -> Result<BTreeSet<Key>, CompareError> {
         let (ours, theirs) = (self.fetch(a, index, deadline).await?, self.fetch(b, index, deadline).await?);
-        tokio::task::spawn_blocking(move || ours.differing(&theirs)).await.map_err(|panicked| panicked.to_string())
+        tokio::task::spawn_blocking(move || ours.differing(&theirs)).await.map_err(CompareError::Task)
     }
 
-    async fn fetch(&self, node: NodeId, index: u64, deadline: Instant) -> Result<RowDigests, String> {
+    async fn fetch(&self, node: NodeId, index: u64, deadline: Instant) -> Result<RowDigests, CompareError> {
         let (mut all, mut after) = (RowDigests::default(), Bytes::new());
         loop {
             let page = self.ask(node, index, Some(after), deadline).await?.rows;
@@ -126,12 +134,12 @@ impl RowSurvey {
         index: u64,
         after: Option<Bytes>,
         deadline: Instant,
-    ) -> Result<pb::RowsResponse, String> {
+    ) -> Result<pb::RowsResponse, CompareError> {
         if node == self.node {
             return self.list(index, after, deadline).await;
         }
-        let member = self.members.get(node).ok_or_else(|| "no longer a member".to_owned())?;
-        let mut client = self.peers.bulk(&member.address).map_err(|status| status.message().to_owned())?;
+        let member = self.members.get(node).ok_or(CompareError::NotMember)?;
+        let mut client = self.peers.bulk(&member.address)?;
         let route = Some(self.peers.route(node));
         let request = pb::RowsRequest { route, index, timeout_ms: millis_until(deadline), after };
         let answer = async {
@@ -140,7 +148,7 @@ impl RowSurvey {
                 Err(_) => client.rows(request).await,
                 answer => answer,
             };
-            answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+            answer.map(tonic::Response::into_inner).map_err(CompareError::Call)
         };
         before(deadline, answer).await
     }
@@ -149,10 +157,10 @@ impl RowSurvey {
 /// Gives work up at a deadline. The work is boxed, because the futures of gRPC calls are large.
 pub(super) fn before<T>(
     deadline: Instant,
-    work: impl Future<Output = Result<T, String>>,
-) -> impl Future<Output = Result<T, String>> {
+    work: impl Future<Output = Result<T, CompareError>>,
+) -> impl Future<Output = Result<T, CompareError>> {
     let timed = tokio::time::timeout_at(deadline.into(), Box::pin(work));
-    async move { timed.await.map_err(|_| "timed out".to_owned())? }
+    async move { timed.await.map_err(|_| CompareError::TimedOut)? }
 }
 
 /// Names the first row that differs. The clock counts changes and so differs with most rows, which says little.

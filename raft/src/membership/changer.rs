@@ -214,7 +214,10 @@ impl MemberChanger {
             ));
         }
         if answer.empty {
-            self.inviter.invite(self.inviter.peers.route(node), address, &BTreeMap::new()).await.or_else(late)?;
+            self.inviter
+                .invite(self.inviter.peers.route(node), address, &BTreeMap::new())
+                .await
+                .or_else(|error| late(error.to_string()))?;
         }
         let member = Member { name: name.to_owned(), address: address.to_owned() };
         self.make(turn, ChangeMembers::AddNodes([(node, member)].into()), deadline).await?;
@@ -302,9 +305,9 @@ impl MemberChanger {
             // The replica was often started just now. Calls fail until the connection to its predecessor has closed.
             Err(_) if Instant::now() + 2 * RECONNECT < until => {
                 tokio::time::sleep(RECONNECT).await;
-                ask().await.or_else(refused)
+                ask().await.or_else(|error| refused(error.to_string()))
             }
-            answer => answer.or_else(refused),
+            answer => answer.or_else(|error| refused(error.to_string())),
         }
     }
 

@@ -27,14 +27,14 @@ pub(crate) async fn ask_group(
                 Ok(answer) if answer.cluster != 0 => answer,
                 Ok(_) => continue,
                 Err(error) => {
-                    why = error;
+                    why = error.to_string();
                     continue;
                 }
             };
             let route = pb::Route { cluster: answer.cluster, target: answer.node };
             match send(&inviter.peers, address, route, change, deadline).await {
                 Ok(done) => return done,
-                Err(error) => why = error,
+                Err(error) => why = error.to_string(),
             }
         }
         if addresses.is_empty() || !pause_before_retry(Duration::from_secs(1), deadline).await {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::raft::v1 as pb;
+use tonic::Status;
 
 use super::change::MemberChange;
 use super::changer::{Made, MemberChanger};
@@ -48,7 +49,7 @@ impl ChangeRouter {
                 }
             } else if let Some((node, member)) = self.members.other_leader() {
                 match send(&self.peers, &member.address, self.peers.route(node), change, deadline).await {
-                    Err(why) => why,
+                    Err(error) => error.to_string(),
                     Ok(Err(MemberError::Deadline { why })) if !is_transfer => why,
                     Ok(answer) => return answered(answer),
                 }
@@ -88,6 +89,19 @@ fn was_made(change: &MemberChange, error: &MemberError, was_member: bool, has_le
     }
 }
 
+/// Why a forwarded change has no final answer.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ForwardError {
+    #[error(transparent)]
+    Connect(Status),
+    #[error("{}", .0.message())]
+    Call(#[source] Status),
+    #[error("no response from the leader")]
+    TimedOut,
+    #[error("{why}")]
+    NotLeader { why: String },
+}
+
 /// Asks the replica at an address, which may lead, for a change. `Err`: it has not made the change, or its answer is
 /// lost. The request is to be repeated.
 pub(super) async fn send(
@@ -96,18 +110,20 @@ pub(super) async fn send(
     route: pb::Route,
     change: &MemberChange,
     deadline: Instant,
-) -> Result<Result<(), MemberError>, String> {
-    let mut client = peers.messages(address).map_err(|status| status.to_string())?;
+) -> Result<Result<(), MemberError>, ForwardError> {
+    let mut client = peers.messages(address).map_err(ForwardError::Connect)?;
     let request = pb::ChangeMembersRequest {
         route: Some(route),
         timeout_ms: millis_until(deadline),
         change: Some(change.to_wire()),
     };
     let answer = tokio::time::timeout_at(deadline.into(), client.change_members(request)).await;
-    let answer = answer.map_err(|_| "no response from the leader")?;
-    match answer.map_err(|status| status.message().to_owned())?.into_inner().refused {
+    let answer = answer.map_err(|_| ForwardError::TimedOut)?;
+    match answer.map_err(ForwardError::Call)?.into_inner().refused {
         None => Ok(Ok(())),
-        Some(refused) => refusal::member_error_of(&refused).map(Err),
+        Some(refused) => {
+            refusal::member_error_of(&refused).map(Err).ok_or(ForwardError::NotLeader { why: refused.message })
+        }
     }
 }
 

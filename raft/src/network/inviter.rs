@@ -3,11 +3,28 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_api::client::with_causes;
 use holdfast_api::raft::v1 as pb;
+use tonic::Status;
 
-use super::peers::{CallError, Peers};
+use super::peers::Peers;
 use crate::config::Timings;
 use crate::types::{Member, NodeId};
+
+/// Why a replica was not identified or invited.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InviteError {
+    #[error("{}", .0.message())]
+    Connect(#[source] Status),
+    #[error("{address}: {}", source.message())]
+    Identify { address: String, source: Status },
+    #[error("{address} is unreachable")]
+    Unreachable { address: String },
+    #[error("{}", with_causes(.0))]
+    Join(#[source] Status),
+    #[error("no response")]
+    JoinTimedOut,
+}
 
 /// Asks replicas outside of the cluster who they are, and makes them members. These calls name no cluster, or one that
 /// the other replica does not know yet. So they carry the cluster token, by which the other replica recognizes its own.
@@ -20,7 +37,7 @@ pub(crate) struct Inviter {
 
 impl Inviter {
     /// Asks which replica is at an address.
-    pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, String> {
+    pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, InviteError> {
         self.identify_within(self.timings.election_min, address).await
     }
 
@@ -29,8 +46,8 @@ impl Inviter {
         &self,
         timeout: Duration,
         address: &str,
-    ) -> Result<pb::IdentifyResponse, String> {
-        let mut client = self.peers.messages(address).map_err(|status| status.message().to_owned())?;
+    ) -> Result<pb::IdentifyResponse, InviteError> {
+        let mut client = self.peers.messages(address).map_err(InviteError::Connect)?;
         let request = pb::IdentifyRequest { token: self.token.clone() };
         let answer = async {
             match client.identify(request.clone()).await {
@@ -42,8 +59,8 @@ impl Inviter {
         };
         match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => Err(format!("{address}: {}", status.message())),
-            Err(_) => Err(format!("{address} is unreachable")),
+            Ok(Err(source)) => Err(InviteError::Identify { address: address.to_owned(), source }),
+            Err(_) => Err(InviteError::Unreachable { address: address.to_owned() }),
         }
     }
 
@@ -54,8 +71,8 @@ impl Inviter {
         route: pb::Route,
         address: &str,
         founders: &BTreeMap<NodeId, Member>,
-    ) -> Result<(), String> {
-        let mut client = self.peers.messages(address).map_err(|status| status.message().to_owned())?;
+    ) -> Result<(), InviteError> {
+        let mut client = self.peers.messages(address).map_err(InviteError::Connect)?;
         let member = |(node, member): (&NodeId, &Member)| pb::Member {
             node: *node,
             name: member.name.clone(),
@@ -68,8 +85,8 @@ impl Inviter {
         };
         match tokio::time::timeout(self.timings.election_max, client.join(request)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(status)) => Err(CallError::of(&status).into_text()),
-            Err(_) => Err("no response".to_owned()),
+            Ok(Err(status)) => Err(InviteError::Join(status)),
+            Err(_) => Err(InviteError::JoinTimedOut),
         }
     }
 }

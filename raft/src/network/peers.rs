@@ -1,17 +1,17 @@
 //! Connections to the other replicas, and the cluster ID for messages.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use holdfast_api::client::{never_sent, with_causes};
 use holdfast_api::connection::Connect;
 #[cfg(doc)]
 use holdfast_api::connection::WINDOW_BYTES;
 use holdfast_api::raft::v1 as pb;
 use holdfast_api::raft::v1::peer_client::PeerClient;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -131,11 +131,5 @@ impl CallError {
         let refused = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument);
         let text = with_causes(status);
         if refused || never_sent(status) { CallError::NotDone(text) } else { CallError::Unknown(text) }
-    }
-
-    pub(crate) fn into_text(self) -> String {
-        match self {
-            CallError::NotDone(text) | CallError::Unknown(text) => text,
-        }
     }
 }

@@ -83,19 +83,19 @@ pub(crate) fn of_member_change(error: MemberError) -> Refused {
     refused
 }
 
-/// The error from which [`of_member_change`] made a refusal. `Err`: the replica asked does not lead, and the request is
-/// to be repeated.
-pub(crate) fn member_error_of(refused: &Refused) -> Result<MemberError, String> {
+/// The error from which [`of_member_change`] made a refusal. `None`: the replica asked does not lead, and the request
+/// is to be repeated.
+pub(crate) fn member_error_of(refused: &Refused) -> Option<MemberError> {
     let why = refused.message.clone();
     match refused.reason() {
-        Reason::NotLeader | Reason::NotReady => Err(why),
-        Reason::Unspecified => Ok(MemberError::Unknown { name: why }),
-        Reason::NothingToReplace => Ok(MemberError::NothingToReplace { name: why }),
-        Reason::Deadline => Ok(MemberError::Deadline { why }),
+        Reason::NotLeader | Reason::NotReady => None,
+        Reason::Unspecified => Some(MemberError::Unknown { name: why }),
+        Reason::NothingToReplace => Some(MemberError::NothingToReplace { name: why }),
+        Reason::Deadline => Some(MemberError::Deadline { why }),
         Reason::Rules => {
             let number = |number: u64| Rules::try_from(number).unwrap_or(Rules::MAX);
-            Ok(MemberError::Rules { name: why, known: number(refused.size), in_force: number(refused.max) })
+            Some(MemberError::Rules { name: why, known: number(refused.size), in_force: number(refused.max) })
         }
-        _ => Ok(MemberError::Refused { why }),
+        _ => Some(MemberError::Refused { why }),
     }
 }

@@ -146,7 +146,7 @@ pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> 
         }
         let route = pb::Route { cluster: group.cluster.0, target: *node };
         let joined = inviter.invite(route, &member.address, &group.founders).await;
-        joined.map_err(|why| waiting_for(member, &why))?;
+        joined.map_err(|error| waiting_for(member, &error.to_string()))?;
     }
     if last < Step::Started {
         return Ok(());
@@ -191,7 +191,7 @@ fn waiting_for(member: &Member, why: &str) -> Obstacle {
 
 /// The id of the replica at a founder's address, which has to be empty.
 async fn identify_empty(replica: &Replica, inviter: &Inviter, member: &Member) -> Result<NodeId, Obstacle> {
-    let answer = inviter.identify(&member.address).await.map_err(|why| waiting_for(member, &why))?;
+    let answer = inviter.identify(&member.address).await.map_err(|error| waiting_for(member, &error.to_string()))?;
     if answer.name != member.name {
         return Err(waiting_for(member, &format!("the replica there is named {}", answer.name)));
     }

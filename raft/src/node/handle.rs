@@ -365,7 +365,7 @@ impl Node {
         let running = self.replica.running().ok_or_else(not_ready)?;
         // This waits for a leader.
         running.reads.wait(deadline).await?;
-        running.comparison.ask_leader(deadline).await.map_err(|why| ReadError::NotReady { why })
+        running.comparison.ask_leader(deadline).await.map_err(|error| ReadError::NotReady { why: error.to_string() })
     }
 
     /// Stops the replica. It refuses new proposals, waits for those in flight, and transfers leadership first if it

@@ -345,14 +345,14 @@ impl pb::peer_server::Peer for PeerService {
         let request = request.into_inner();
         let replica = self.check(request.route)?;
         let compared = running(&replica).comparison.compare_rows(deadline(request.timeout_ms)).await;
-        compared.map(Response::new).map_err(Status::unavailable)
+        compared.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
     }
 
     async fn rows(&self, request: Request<pb::RowsRequest>) -> Result<Response<pb::RowsResponse>, Status> {
         let pb::RowsRequest { route, index, timeout_ms, after } = request.into_inner();
         let replica = self.check(route)?;
         let listed = running(&replica).comparison.rows.list(index, after, deadline(timeout_ms)).await;
-        listed.map(Response::new).map_err(Status::unavailable)
+        listed.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
     }
 
     async fn change_members(

@@ -6,16 +6,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_api::client::with_causes;
 use holdfast_api::raft::v1 as pb;
+use openraft::error::{CheckIsLeaderError, RaftError};
 use tokio::sync::{mpsc, oneshot, watch};
+use tonic::Status;
 
 use crate::election::Leadership;
 use crate::error::ReadError;
+use crate::network::Peers;
 use crate::network::members::Members;
-use crate::network::{CallError, Peers};
 use crate::storage::applied::Applied;
 use crate::time::deadline::{millis, pause_before_retry};
-use crate::types::Raft;
+use crate::types::{Member, NodeId, Raft};
 
 /// Where readers ask for a read index.
 #[derive(Debug)]
@@ -26,7 +29,27 @@ pub(crate) struct ReadIndex {
 }
 
 /// The read index, or why the round failed.
-type Answer = Result<u64, String>;
+type Answer = Result<u64, RoundError>;
+
+#[derive(Clone, Debug, thiserror::Error)]
+enum RoundError {
+    #[error("leadership is being transferred")]
+    Transferring,
+    #[error(transparent)]
+    Unconfirmed(Box<RaftError<NodeId, CheckIsLeaderError<NodeId, Member>>>),
+    #[error("no leader is known")]
+    NoLeader,
+    #[error(transparent)]
+    Connect(Status),
+    #[error("{}", with_causes(.0))]
+    Call(#[source] Status),
+    #[error("no response from the leader")]
+    TimedOut,
+    #[error("{why}")]
+    Refused { why: String },
+    #[error("empty response from the leader")]
+    EmptyResponse,
+}
 
 struct Reader {
     reply: oneshot::Sender<Answer>,
@@ -62,7 +85,7 @@ impl ReadIndex {
             self.queue.send(Reader { reply }).map_err(|_| ReadError::Stopping)?;
             match tokio::time::timeout_at(deadline.into(), answer).await {
                 Ok(Ok(Ok(index))) => return Ok(index),
-                Ok(Ok(Err(reason))) => why = reason,
+                Ok(Ok(Err(error))) => why = error.to_string(),
                 Ok(Err(_)) => return Err(ReadError::Stopping),
                 Err(_) => return Err(ReadError::Deadline { why }),
             }
@@ -104,28 +127,28 @@ impl Rounds {
             return self.ask_leader().await;
         }
         if self.leadership.is_transferring() {
-            return Err("leadership is being transferred".to_owned());
+            return Err(RoundError::Transferring);
         }
-        let (index, _) = self.raft.get_read_log_id().await.map_err(|error| error.to_string())?;
+        let (index, _) = self.raft.get_read_log_id().await.map_err(|error| RoundError::Unconfirmed(Box::new(error)))?;
         Ok(index.map_or(0, |id| id.index))
     }
 
     async fn ask_leader(&self) -> Answer {
         use pb::read_index_response::Result as Response;
-        let (node, member) = self.members.other_leader().ok_or("no leader is known")?;
-        let mut client = self.peers.messages(&member.address).map_err(|status| status.to_string())?;
+        let (node, member) = self.members.other_leader().ok_or(RoundError::NoLeader)?;
+        let mut client = self.peers.messages(&member.address).map_err(RoundError::Connect)?;
         // This is enough for one round. A reader that has time left asks again.
         let timeout = self.heartbeat * 2;
         let request = pb::ReadIndexRequest { route: Some(self.peers.route(node)), timeout_ms: millis(timeout) };
         let response = match tokio::time::timeout(timeout * 2, client.read_index(request)).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(CallError::of(&status).into_text()),
-            Err(_) => return Err("no response from the leader".to_owned()),
+            Ok(Err(status)) => return Err(RoundError::Call(status)),
+            Err(_) => return Err(RoundError::TimedOut),
         };
         match response.result {
             Some(Response::Index(index)) => Ok(index),
-            Some(Response::Refused(refused)) => Err(refused.message),
-            None => Err("empty response from the leader".to_owned()),
+            Some(Response::Refused(refused)) => Err(RoundError::Refused { why: refused.message }),
+            None => Err(RoundError::EmptyResponse),
         }
     }
 }
