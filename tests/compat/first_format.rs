@@ -81,9 +81,13 @@ fn it_is_migrated_with_its_rows_and_its_history() {
     let kept = paths.find(|path| path.to_string_lossy().contains("/replaced-")).expect("the original is kept");
     assert!(files(&kept) == original);
     assert!(migrate(&data).expect(2).err.contains("nothing to migrate"));
+    check_migrated_data(&data);
+}
 
+/// Serves a migrated directory, and compares its rows and its history with what 19a7e00 answered.
+fn check_migrated_data(data: &Path) {
     let listen = free_addresses(1).remove(0);
-    let mut replica = Process::start(&mut serve(&data, &listen));
+    let mut replica = Process::start(&mut serve(data, &listen));
     replica.line(|line| line.contains("\"ready\""));
     let ask = |words: &str| run(command().args(words.split(' ')).args(["--endpoints", &listen])).expect(0).out;
     let answers = fs::read_to_string(recorded("answers.txt")).expect("it is recorded");
@@ -114,6 +118,7 @@ fn a_store_that_was_set_aside_as_damaged_is_migrated() {
     let (_directory, data) = unpacked();
     fs::rename(data.join("ledger"), data.join("ledger.bad-1-damaged")).expect("it is there");
     migrate(&data).expect(0);
+    check_migrated_data(&data);
 }
 
 /// As after a crash: the end of sled's file is missing.
