@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_bridge::gateway::{Rule, RunningPod, Selection};
+use holdfast_k8s_selection::{Rule, RunningPod, Selection};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{Labels, Operator, Requirement, Selector};
 use holdfast_statemachine::row::CreationKey;

@@ -10,7 +10,7 @@ use holdfast_api::connection::{Connect, Hosts};
 use holdfast_api::host::{EndpointUrl, HostPort};
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client};
-use holdfast_bridge::translate::duration;
+use holdfast_k8s_translate::duration;
 use holdfast_node::{Check, GatewayOptions, Installation, Options, Replicas, Task};
 use holdfast_server::logging::{self, Format};
 use holdfast_server::serve::Signals;

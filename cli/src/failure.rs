@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 
 use holdfast_api::{ClientError, escape};
-use holdfast_bridge::{FieldProblem, Problem};
+use holdfast_k8s_objects::problem::{FieldProblem, Problem};
 use holdfast_raft::Error as ReplicaError;
 use holdfast_server::Error as ServerError;
 use holdfast_server::archive::ArchiveError;

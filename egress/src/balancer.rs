@@ -7,7 +7,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
-use holdfast_bridge::gateway::Balance;
+use holdfast_k8s_objects::steering::Balance;
 use holdfast_statemachine::Name;
 
 use crate::ports::PortBlocks;

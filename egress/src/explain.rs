@@ -6,7 +6,10 @@ use std::time::Instant;
 
 use holdfast_api::gateway::SourcePorts;
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{Balance, Cluster, PodSelection, Realised};
+use holdfast_bridge::gateway::Cluster;
+use holdfast_k8s_objects::steering::Balance;
+use holdfast_k8s_selection::PodSelection;
+use holdfast_k8s_status::Realised;
 use holdfast_statemachine::{Name, PoolKind};
 use ipnet::IpNet;
 

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{Notice, Realisation, SpeakerConfig, Update};
+use holdfast_bridge::gateway::{Notice, SpeakerConfig, Update};
+use holdfast_k8s_status::Realisation;
 use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::{Action, Millis, Name};
 

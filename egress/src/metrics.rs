@@ -1,6 +1,6 @@
 //! The gateway's Prometheus metrics. No decision depends on them.
 
-use holdfast_bridge::gateway::TrafficFault;
+use holdfast_k8s_status::TrafficFault;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{Cluster, Steering};
+use holdfast_bridge::gateway::Cluster;
+use holdfast_k8s_objects::steering::Steering;
 use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, NodeRow};
 use holdfast_statemachine::scheduler::zone;

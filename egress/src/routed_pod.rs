@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::PodAddress;
+use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::Name;
 
 use crate::balancer::{Balancer, Exit};

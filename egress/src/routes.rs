@@ -8,7 +8,8 @@ use std::net::IpAddr;
 
 use holdfast_api::gateway::digest_route;
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{Balance, PodAddress};
+use holdfast_k8s_objects::steering::Balance;
+use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::Name;
 
 use crate::balancer::{Balancer, Demand};

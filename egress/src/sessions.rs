@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::Realised;
+use holdfast_k8s_status::Realised;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState};
 

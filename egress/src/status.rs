@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::{timestamp, v1};
-use holdfast_bridge::gateway::{Realisation, Realised, TrafficFault};
+use holdfast_k8s_status::{Realisation, Realised, TrafficFault};
 use holdfast_statemachine::session::SessionState;
 use holdfast_statemachine::{Millis, Name};
 

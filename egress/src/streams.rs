@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::PodSelection;
+use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::{Exhaustion, Stall, Step};
 use holdfast_api::v1::{NodeReport, TrafficReport};
-use holdfast_bridge::gateway::TrafficFault;
+use holdfast_k8s_status::TrafficFault;
 use holdfast_statemachine::Name;
 
 use crate::routes::Routes;

@@ -2,8 +2,8 @@
 
 #![no_main]
 
-use holdfast_bridge::objects::{Kind, Object};
-use holdfast_bridge::translate::{self, annotations, duration};
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_translate::{self as translate, annotations, duration};
 use serde_json::json;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {

@@ -2,8 +2,8 @@
 
 #![no_main]
 
-use holdfast_bridge::manifests::{self, Strictness};
-use holdfast_bridge::translate;
+use holdfast_k8s_manifests::{self as manifests, Strictness};
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::{Action, Command, Entry, Ledger, Source, rules};
 

@@ -5,48 +5,40 @@
 //!
 //! | folder | purpose |
 //! |---|---|
-//! | [`objects`] | the Kubernetes types, their keys, and validation errors |
-//! | `diagnostics` | condition and Event reasons, the status report, metrics, traces |
+//! | `diagnostics` | the status report, metrics, traces |
 //! | [`ledger`] | the ledger's interface |
-//! | [`crds`] | the CRDs |
-//! | [`translate`] | object → command, pure |
-//! | [`manifests`] | manifest parsing |
-//! | [`status`] | ledger → object, pure |
-//! | `requests` | timeouts, backoff and rate limits of API requests |
+//! | `requests` | rate limits of API requests |
 //! | `watch` | API server → cache and work queues |
 //! | `events` | Kubernetes Events |
-//! | [`gateway`] | Pod selection for Egresses, BGPPolicies, and the state that agents report |
+//! | [`gateway`] | the Pods of each Egress, BGPPolicies, and the state that agents report |
 //! | `reconcile` | objects → ledger |
 //! | `mirror` | ledger → objects |
 //! | `antrea` | coexistence with Antrea's IPAM |
 //! | [`session`] | the bridge's lifecycle across Raft terms |
-//! | [`preflight`] | checks that a cluster meets Holdfast's requirements |
-//! | [`import`] | moves a network from whereabouts or host-local |
-//! | [`tokens`] | ServiceAccount token authentication |
 
 mod antrea;
-pub mod crds;
 mod diagnostics;
 mod events;
 pub mod gateway;
-pub mod import;
 #[cfg(test)]
 mod in_memory;
 pub mod ledger;
-pub mod manifests;
 mod mirror;
-pub mod objects;
-pub mod preflight;
 mod reconcile;
 mod requests;
 pub mod session;
-pub mod status;
-pub mod tokens;
-pub mod translate;
 mod watch;
 
-pub use diagnostics::{metrics, reasons, report, trace};
-pub use objects::problem::{FieldProblem, Place, Problem};
-pub use objects::{key, lane, text};
-pub use requests::cause;
+pub use diagnostics::{metrics, report, trace};
 pub use watch::pods;
+
+// Released paths of what is in the crates of `k8s/`.
+pub use holdfast_k8s_client::cause;
+pub use holdfast_k8s_import as import;
+pub use holdfast_k8s_manifests as manifests;
+pub use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem};
+pub use holdfast_k8s_objects::{self as objects, crds, key, lane, reasons, text};
+pub use holdfast_k8s_preflight as preflight;
+pub use holdfast_k8s_status as status;
+pub use holdfast_k8s_tokens as tokens;
+pub use holdfast_k8s_translate as translate;

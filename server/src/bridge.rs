@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_bridge::key::Key;
 use holdfast_bridge::ledger::{Gap, Ledger, Outcomes, Unproposed};
 use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::Report;
 use holdfast_bridge::session::{self, Options, Unfit};
-use holdfast_bridge::tokens::{NodeTokens, Tokens};
 use holdfast_bridge::trace::Trace;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_tokens::{NodeTokens, Tokens};
 use holdfast_raft::{Node, ProposeError, Traces};
 use holdfast_statemachine as statemachine;
 use holdfast_statemachine::row::Holder;

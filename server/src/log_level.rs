@@ -8,7 +8,7 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::error::Error;
 
 /// The crates that log under a name that begins with `holdfast_`.
-const CRATES: [&str; 8] = ["api", "bridge", "cli", "egress", "node", "raft", "server", "statemachine"];
+const CRATES: [&str; 9] = ["api", "bridge", "cli", "egress", "k8s_tokens", "node", "raft", "server", "statemachine"];
 /// Other crates that may be named without a level.
 const LIBRARIES: [&str; 9] = ["h2", "hyper", "kube", "object_store", "openraft", "rustls", "sled", "tonic", "tower"];
 

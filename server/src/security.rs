@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use holdfast_api::tls::{CertificateFault, CredentialFiles, Credentials, KeyPairFiles};
-use holdfast_bridge::tokens::{NodeTokens, Tokens};
+use holdfast_k8s_tokens::{NodeTokens, Tokens};
 use holdfast_raft::{Connect, Connection};
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};

@@ -1,7 +1,7 @@
 //! Reservations on Multus networks from manifests, and the plan of `holdfast import`.
 
-use holdfast_bridge::import::{Plan, Request};
-use holdfast_bridge::objects::{Kind, Object};
+use holdfast_k8s_import::{Plan, Request};
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_test_support::{Dev, Ran, command, manifests, run};
 use serde_json::{Value, json};
 

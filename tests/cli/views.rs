@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_bridge::translate::annotations::{DELETE_IN_USE, IMPORT, POOLS, ROUTER_ID};
+use holdfast_k8s_translate::annotations::{DELETE_IN_USE, IMPORT, POOLS, ROUTER_ID};
 use holdfast_test_support::{LocalCluster, manifests};
 use proptest::prelude::*;
 use proptest::{collection, option, sample};

@@ -93,9 +93,9 @@ fn crds(lines: &mut Lines) {
     }
 }
 
-/// The documented reasons. The Kubernetes bridge's tests check that they are exactly those of the code.
+/// The documented reasons. The tests of `k8s/objects` check that they are exactly those of the code.
 fn events_and_conditions(lines: &mut Lines) {
-    let text = fs::read_to_string(Path::new(ROOT).join("k8s-bridge/src/diagnostics/reasons/list.yaml")).expect("reads");
+    let text = fs::read_to_string(Path::new(ROOT).join("k8s/objects/src/reasons/list.yaml")).expect("reads");
     let list: Value = serde_saphyr::from_str(&text).expect("YAML");
     for row in list.as_object().expect("sections").values().flat_map(|rows| rows.as_array().expect("rows")) {
         let reason = row["reason"].as_str().expect("a reason");
@@ -150,7 +150,9 @@ fn surface() -> Lines {
     metrics(&mut lines);
     crds(&mut lines);
     lines.extend(holdfast_bridge::translate::annotations::names().map(|name| format!("annotation {name}")));
-    qualified_names(&Path::new(ROOT).join("k8s-bridge/src"), &mut lines);
+    for folder in ["k8s", "k8s-bridge/src"] {
+        qualified_names(&Path::new(ROOT).join(folder), &mut lines);
+    }
     events_and_conditions(&mut lines);
     let values = fs::read_to_string(Path::new(ROOT).join("deploy/chart/values.yaml")).expect("the chart's values");
     chart_values("chart ", &serde_saphyr::from_str(&values).expect("YAML"), &mut lines);

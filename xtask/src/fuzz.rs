@@ -11,7 +11,7 @@ use crate::tools::{self, Tool};
 
 /// Each target, and the git pathspecs of the files that seed its corpus.
 const TARGETS: [(&str, &[&str]); 7] = [
-    ("manifests", &["deploy/examples/*.yaml", "k8s-bridge/testdata/*.yaml"]),
+    ("manifests", &["deploy/examples/*.yaml", "k8s/*/testdata/*.yaml"]),
     ("annotations", &["fuzz/seeds/annotations.txt"]),
     ("selectors", &["fuzz/seeds/selectors.txt"]),
     ("codec", &["statemachine/tests/golden/*.hex"]),

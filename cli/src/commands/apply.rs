@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_api::v1;
-use holdfast_bridge::translate::Plan;
+use holdfast_k8s_translate::Plan;
 use holdfast_server::wire::Wire;
 use holdfast_statemachine::command::{Gone, ObjectId, Sweep};
 use holdfast_statemachine::{Action, Name, Revision, Source};

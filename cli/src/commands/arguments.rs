@@ -8,7 +8,7 @@ use clap::Args;
 use holdfast_api::host::EndpointUrl;
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client, ClientError, v1};
-use holdfast_bridge::translate::duration;
+use holdfast_k8s_translate::duration;
 use holdfast_server::kubeconfig::Kubeconfig;
 
 use super::names::Namespaced;

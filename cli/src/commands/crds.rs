@@ -1,7 +1,8 @@
 //! `holdfast crds`: prints the CRDs, or upgrades the installed ones.
 
 use clap::Args;
-use holdfast_bridge::{cause, crds};
+use holdfast_k8s_client::cause;
+use holdfast_k8s_objects::crds;
 use holdfast_server::kubeconfig::Kubeconfig;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Patch, PatchParams};

@@ -2,7 +2,8 @@
 
 use clap::Parser;
 use holdfast_api::v1;
-use holdfast_bridge::{manifests, translate};
+use holdfast_k8s_manifests as manifests;
+use holdfast_k8s_translate as translate;
 use holdfast_server::wire::{self, Subject, Wire};
 use holdfast_statemachine::{Action, Source};
 

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use holdfast_bridge::import::{self, Plan, Request};
-use holdfast_bridge::text::to_yaml;
-use holdfast_bridge::translate::annotations::{NAME_ALLOWED, is_object_name};
+use holdfast_k8s_import::{self as import, Plan, Request};
+use holdfast_k8s_objects::text::to_yaml;
+use holdfast_k8s_translate::annotations::{NAME_ALLOWED, is_object_name};
 use holdfast_server::kubeconfig::Kubeconfig;
 use holdfast_server::wire::words::counted;
 use serde_json::{Map, Value};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use holdfast_api::{Client, v1};
-use holdfast_bridge::manifests::{self, Strictness};
-use holdfast_bridge::objects::{Object, ObjectRef};
-use holdfast_bridge::translate::{self, Plan};
-use holdfast_bridge::{FieldProblem, Place, Problem};
+use holdfast_k8s_manifests::{self as manifests, Strictness};
+use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem};
+use holdfast_k8s_objects::{Object, ObjectRef};
+use holdfast_k8s_translate::{self as translate, Plan};
 use holdfast_raft::Limits;
 use holdfast_server::wire::{Invalid, Wire, answer};
 use holdfast_statemachine::command::{ObjectId, PutSettings, RaiseRules};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ValueEnum;
 use holdfast_api::{FILE_DESCRIPTOR_SET, escape, v1};
-use holdfast_bridge::text;
+use holdfast_k8s_objects::text;
 use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde::{Serialize, Serializer};

@@ -1,7 +1,7 @@
 //! `preflight`: checks that a cluster meets the requirements of an install.
 
 use clap::Args;
-use holdfast_bridge::preflight::{self, Check, Finding, Plan, Storage};
+use holdfast_k8s_preflight::{self as preflight, Check, Finding, Plan, Storage};
 use holdfast_server::config::Mode;
 use holdfast_server::kubeconfig::Kubeconfig;
 use holdfast_server::wire::words::counted;

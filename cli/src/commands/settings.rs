@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use holdfast_api::v1::{self, command::Action};
-use holdfast_bridge::translate::duration;
+use holdfast_k8s_translate::duration;
 use serde::Serialize;
 
 use super::arguments::{ClientArguments, Reading};

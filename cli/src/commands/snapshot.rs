@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use bytesize::ByteSize;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use holdfast_api::{Client, v1};
-use holdfast_bridge::text;
+use holdfast_k8s_objects::text;
 use holdfast_raft::Contents;
 
 use super::arguments::ClientArguments;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use holdfast_api::Client;
-use holdfast_bridge::translate;
+use holdfast_k8s_translate as translate;
 use holdfast_raft::Node;
 use holdfast_statemachine::{Action, Source};
 use notify::event::{AccessKind, AccessMode};

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use holdfast_api::gateway::SHARED_BLOCK;
 use holdfast_api::v1;
-use holdfast_bridge::gateway::PodSelection;
+use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 
 use super::Coordinator;

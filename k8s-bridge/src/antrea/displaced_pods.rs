@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::Object;
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::address;
 use holdfast_statemachine::row::Holder;
 
@@ -14,8 +16,6 @@ use super::holdings::Held;
 use super::shared_list::{Ownership, SharedList};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::Object;
-use crate::objects::key::Key;
 use crate::watch::Cache;
 
 /// What is known of one version of a pool.

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_k8s_status::{ListedAddress, listed_items};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::StatefulSetId;
 use serde_json::Value;
-
-use crate::status::{ListedAddress, listed_items};
 
 /// An ordinal of a StatefulSet.
 pub type OrdinalId = (StatefulSetId, u32);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::row::{Holder, PoolRow};
 use holdfast_statemachine::{Ledger, Name, PoolId};
 
 use super::entries::OrdinalId;
-use crate::objects::key::Key;
 
 /// An address that the ledger holds for an ordinal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_k8s_status::json_bytes;
 use holdfast_statemachine::command::StatefulSetId;
 use serde_json::{Map, Value};
 
 use super::shared_list::Missing;
-use crate::status::json_bytes;
 
 /// A list with its changes.
 #[derive(Debug, Default, PartialEq)]
@@ -76,10 +76,10 @@ pub fn merge(
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_status::STATUS_MAX;
     use serde_json::json;
 
     use super::*;
-    use crate::status::STATUS_MAX;
 
     fn id(name: &str) -> StatefulSetId {
         StatefulSetId { namespace: "db".into(), name: name.into() }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant};
 use holdfast_statemachine::{Action, Waiting};
 use tokio::time::Instant;
@@ -12,8 +14,6 @@ use crate::diagnostics::report::Report;
 use crate::ledger::term_ledger::TermLedger;
 use crate::ledger::{Ledger, Unproposed};
 use crate::mirror::Next;
-use crate::objects::key::Key;
-use crate::translate;
 use crate::watch::Cache;
 
 /// The pause after a proposal without an outcome.

@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_status::STATUS_MAX;
+use holdfast_k8s_translate::{Accepted, translate_over};
 use holdfast_statemachine::adopt::Mode;
 use holdfast_statemachine::command::{Observe, Observed, StatefulSetId};
 use holdfast_statemachine::row::Holder;
@@ -16,10 +20,7 @@ use super::merge::{Merged, merge};
 use super::shared_list::{Missing, Ownership, SharedList};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::status::STATUS_MAX;
-use crate::translate::{Accepted, translate_over};
-use crate::watch::{Cache, Live};
+use crate::watch::Cache;
 
 /// One version of a pool.
 pub struct PoolView {

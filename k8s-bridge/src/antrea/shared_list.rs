@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_k8s_client::is_newer;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_status::listed_items;
 use holdfast_statemachine::Name;
 use serde_json::Value;
 
 use super::entries::{Entry, OrdinalId};
 use super::holdings::Held;
-use crate::objects::key::Key;
-use crate::status::listed_items;
-use crate::watch::is_newer;
 
 /// Who owns an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

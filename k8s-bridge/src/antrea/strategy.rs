@@ -4,6 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_status::{Awaited, json_bytes};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::{Name, PoolId, PoolKind, Revision};
 use tokio::time::Instant;
@@ -12,16 +17,11 @@ use tracing::warn;
 use super::observe::observe;
 use super::pool_view::{Lacking, PoolView};
 use super::shared_list::SharedList;
-use crate::diagnostics::reasons::EventReason;
 use crate::events::Event;
 use crate::events::unlisted::{Change, Lack};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Failure, Next, Pass, Strategy, put_status};
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::status::{Awaited, json_bytes};
-use crate::watch::Live;
 
 /// How often the list is written in one pass if others write it meanwhile.
 const ATTEMPTS: usize = 16;

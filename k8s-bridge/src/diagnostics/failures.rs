@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_k8s_objects::key::Key;
 use jiff::Timestamp;
-
-use crate::objects::key::Key;
 
 /// The objects whose last write failed. Each stays until it shows what it should, or is gone.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,8 +50,9 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_objects::Kind;
+
     use super::*;
-    use crate::objects::Kind;
 
     #[test]
     fn all_objects_are_counted_and_some_are_listed() {

@@ -8,10 +8,11 @@ use jiff::Timestamp;
 use tokio::time::Instant;
 
 pub use super::failures::Failures;
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+
 use super::metrics::Metrics;
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
 
 /// The state of this replica's bridge. All parts of the bridge write it. It outlives the leader sessions.
 #[derive(Debug, Default)]

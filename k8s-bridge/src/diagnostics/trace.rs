@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::objects::key::Key;
+use holdfast_k8s_objects::key::Key;
 
 /// The most entries whose traces wait for one object, which may stay unwritten for long.
 const WAITING_MAX: usize = 64;

@@ -5,19 +5,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::network::main_plugin;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_statemachine::{Name, PoolId, PoolKind};
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::feedback::Feedback;
 use super::{Event, last_due};
-use crate::diagnostics::reasons::EventReason;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::objects::network::main_plugin;
-use crate::objects::{Kind, Object};
-use crate::watch::{Live, Objects, WorkQueues};
+use crate::watch::{Objects, WorkQueues};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The end of a Pod may show a moment after the start of the next one with its IP.

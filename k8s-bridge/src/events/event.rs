@@ -1,10 +1,9 @@
 //! A Kubernetes Event about one object.
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::{EventReason, Urgency};
 use holdfast_statemachine::Name;
 use jiff::Timestamp;
-
-use crate::diagnostics::reasons::{EventReason, Urgency};
-use crate::objects::key::Key;
 
 /// What the bridge says about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]

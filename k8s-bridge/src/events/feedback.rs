@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_status::Refusal;
 use jiff::Timestamp;
 
 use super::unlisted::Unlisted;
 use crate::diagnostics::report::Report;
 use crate::events::Recorder;
-use crate::objects::key::Key;
-use crate::status::Refusal;
 
 /// The channels through which one leader session reports to users.
 #[derive(Debug)]

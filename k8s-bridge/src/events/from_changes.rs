@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{self as statemachine, Change, Name, PoolId, Range, Waiting, address};
 
 use super::event::Event;
-use crate::diagnostics::reasons::EventReason;
-use crate::objects::Kind;
-use crate::objects::key::Key;
 
 /// The most blocks that one line names.
 const BLOCKS_MAX: usize = 8;

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::Name;
 use tokio::sync::mpsc::Receiver;
 
 use super::Event;
 use super::feedback::Feedback;
-use crate::diagnostics::reasons::EventReason;
-use crate::objects::Kind;
-use crate::objects::key::Key;
 use crate::watch::Objects;
 
 /// A report ends this long after its agent's last heartbeat. That outlasts a restart of the agent.

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_objects::reasons::Urgency;
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tracing::{debug, info};
 
 use super::event::Event;
-use crate::diagnostics::reasons::Urgency;
 use crate::diagnostics::report::Report;
 
 /// The most Events of one urgency that wait to be written. At the writer's rate that is less than a minute's worth.

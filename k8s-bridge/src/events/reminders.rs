@@ -7,17 +7,17 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Millis, Source};
 use jiff::Timestamp;
 
 use super::feedback::Feedback;
-use crate::diagnostics::reasons::EventReason;
 use crate::events::{Event, last_due, waits};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
 use crate::watch::Objects;
 
 /// How far a new leader looks back. It is the longest time between two scans by the previous leader.
@@ -114,16 +114,17 @@ fn time(at: Millis) -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_fake_api::Api;
+    use holdfast_k8s_client::{IpPools, StatefulSets, Watchable};
+    use holdfast_k8s_objects::reasons::ConditionReason;
+    use holdfast_k8s_status::Refusal;
+    use holdfast_k8s_translate::annotations::POOLS;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::diagnostics::reasons::ConditionReason;
     use crate::diagnostics::report::Report;
     use crate::events::{Recorder, Unwritten};
-    use crate::in_memory::{Api, InMemory};
-    use crate::status::Refusal;
-    use crate::translate::annotations::POOLS;
-    use crate::watch::{IpPools, StatefulSets, Watchable};
+    use crate::in_memory::InMemory;
 
     /// A time so many minutes after every entry of the ledger.
     fn at(minutes: i64) -> Timestamp {

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::Name;
 use jiff::{SignedDuration, Timestamp};
 
 use super::event::Event;
-use crate::diagnostics::reasons::EventReason;
-use crate::objects::key::Key;
 
 /// An Event that is repeated within this time is counted. After it, a new one is written.
 const SPAN: SignedDuration = SignedDuration::from_mins(6);
@@ -99,8 +99,9 @@ impl Series {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_objects::Kind;
+
     use super::*;
-    use crate::objects::Kind;
 
     fn event(note: &str) -> Event {
         Event::new(Key::cluster(Kind::IpPool, "p".into()), "u".into(), EventReason::NotInForce, note.to_owned())

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use holdfast_fake_api::{Api, Made};
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
+
 use super::{Event, Recorder, write};
-use crate::diagnostics::reasons::EventReason;
 use crate::diagnostics::report::Report;
-use crate::in_memory::{Api, Made};
-use crate::objects::Kind;
-use crate::objects::key::Key;
 use crate::watch::Objects;
 
 fn event(reason: EventReason, note: &str) -> Event {

@@ -5,6 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::answered;
+use holdfast_k8s_objects::reasons::{EventReason, Urgency};
+use holdfast_k8s_objects::{FIELD_MANAGER, static_pod};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1 as api;
@@ -18,11 +21,8 @@ use tracing::debug;
 use super::event::Event;
 use super::recorder::Unwritten;
 use super::series::{Identity, Series, Written};
-use crate::diagnostics::reasons::{EventReason, Urgency};
 use crate::diagnostics::report::Report;
-use crate::objects::FIELD_MANAGER;
-use crate::objects::static_pod;
-use crate::requests::{RateLimit, answered};
+use crate::requests::RateLimit;
 use crate::watch::Objects;
 
 /// The reporting controller of the Events.
@@ -252,9 +252,10 @@ fn cut(text: &str, most: usize) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_objects::Kind;
+    use holdfast_k8s_objects::key::Key;
+
     use super::*;
-    use crate::objects::Kind;
-    use crate::objects::key::Key;
 
     #[test]
     fn an_event_names_its_object_and_keeps_the_bounds_of_the_api() {

@@ -1,9 +1,8 @@
 //! Reads an Egress's `spec.bandwidth`, and its destinations and balance annotations, from the ledger.
 
+use holdfast_k8s_objects::opaque_fields::OpaqueFields;
+use holdfast_k8s_objects::steering::Steering;
 use holdfast_statemachine::Ledger;
-
-use crate::objects::opaque_fields::OpaqueFields;
-use crate::objects::steering::Steering;
 
 /// The destinations and the balance that the ledger has accepted for an Egress.
 pub fn steering(ledger: &Ledger, egress: &str) -> Steering {

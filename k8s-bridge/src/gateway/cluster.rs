@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::Node;
 use holdfast_statemachine::{Name, address};
 use ipnet::IpNet;
-
-use crate::objects::Node;
 
 /// A kubelet reports a graceful shutdown only by these words in its condition `Ready` (`ShutdownStatus` in
 /// `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).

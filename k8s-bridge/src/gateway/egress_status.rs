@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_selection::Overlaps;
+use holdfast_k8s_status::Realisations;
 use holdfast_statemachine::Name;
 
-use super::groups::Overlaps;
 use super::view::GatewayView;
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::status::Realisations;
 use crate::watch::{Objects, WorkQueues};
 
 /// A finding for each Egress. It is `None` until this leader session knows.

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 use tokio::sync::{mpsc, oneshot};
-
-use super::pod_selection::PodSelection;
 
 /// This replica has no list of Pods: it does not lead, or the API server has not answered yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

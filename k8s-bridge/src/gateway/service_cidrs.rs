@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use futures::{Stream, stream};
+use holdfast_k8s_client::answered;
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use kube::api::ListParams;
 use kube::{Api, Client};
 use tracing::{debug, warn};
-
-use crate::requests::answered;
 
 /// The time between two lists.
 const PERIOD: Duration = Duration::from_mins(1);
@@ -45,12 +44,13 @@ async fn list(client: Client) -> Result<Option<Vec<IpNet>>, String> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_fake_api as fake_api;
+
     use super::*;
-    use crate::in_memory;
 
     #[tokio::test]
     async fn an_api_server_without_service_cidrs_is_no_error() {
-        let server = in_memory::Api::new();
+        let server = fake_api::Api::new();
         server.answer_lists(&[404, 403]);
         assert_eq!(list(server.client()).await, Ok(None));
         assert!(list(server.client()).await.is_err());

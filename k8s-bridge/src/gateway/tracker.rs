@@ -5,6 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::StreamExt;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::opaque_fields::OpaqueFields;
+use holdfast_k8s_objects::steering::Steering;
+use holdfast_k8s_objects::{AppliedTo, Egress, Kind, Object, ObjectMeta, Pod};
+use holdfast_k8s_selection::{PodSelection, Rule, RunningPod, Selection};
+use holdfast_k8s_translate::{self as translate, annotations};
 use holdfast_statemachine::command::{Labels, ObjectId};
 use holdfast_statemachine::row::CreationKey;
 use holdfast_statemachine::{Event, Name, Revision, address};
@@ -17,18 +23,10 @@ use super::cluster::ClusterParts;
 use super::count_rate_limit::CountRateLimit;
 use super::egress_status::Findings;
 use super::pod_queries::ExplainRequest;
-use super::pod_selection::PodSelection;
-use super::rules::Rule;
-use super::selection::{RunningPod, Selection};
 use super::service_cidrs::service_cidrs;
 use super::view::{GatewayView, Source, Update};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::objects::opaque_fields::OpaqueFields;
-use crate::objects::steering::Steering;
-use crate::objects::{AppliedTo, Egress, Kind, Object, ObjectMeta, Pod};
-use crate::translate::{self, annotations};
 use crate::watch::WatchEvent;
 
 /// The most sightings, or changes of the ledger, that are read at once. It is a page of a list.

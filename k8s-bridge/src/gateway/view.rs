@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_k8s_selection::{PodAddress, PodSelection};
+use holdfast_k8s_status::{Realisation, Realisations};
 use holdfast_statemachine::Name;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::cluster::Cluster;
 use super::pod_queries::{ExplainRequest, NotListed, PodQueries};
-use super::pod_selection::PodSelection;
-use super::selection::PodAddress;
 use super::speaker_config::SpeakerConfig;
-use crate::status::{Realisation, Realisations};
 
 /// What has changed since the update before.
 #[derive(Clone, Debug, PartialEq, Eq)]

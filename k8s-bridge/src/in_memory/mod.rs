@@ -1,9 +1,7 @@
-//! Test doubles for both sides of the bridge: a ledger and an API server.
+//! Test doubles: a ledger, and cached objects.
 
-mod api;
 mod ledger;
 mod objects;
 
-pub use api::{Api, Made, has_event, sign};
 pub use ledger::InMemory;
 pub use objects::keep;

@@ -1,9 +1,8 @@
 //! Builds cached objects for tests, without an informer.
 
+use holdfast_k8s_client::{Live, Watchable};
+use holdfast_k8s_objects::key::Key;
 use serde_json::Value;
-
-use crate::objects::key::Key;
-use crate::watch::{Live, Watchable};
 
 /// What an informer keeps of an object.
 pub fn keep<T: Watchable>(object: &Value) -> (Key, Live) {

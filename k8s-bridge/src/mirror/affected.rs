@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{EgressItemRow, Holder, PodRef, ReservationRow};
 use holdfast_statemachine::{Change, Event, Name, PoolId, PoolKind, rules};
 
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::Kind;
-use crate::objects::key::Key;
 
 /// The objects whose conditions may give another reason than before.
 ///

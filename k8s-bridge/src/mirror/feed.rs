@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::{self as statemachine, Change, Name, Revision};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
@@ -13,9 +16,6 @@ use crate::events::{Event, from_changes};
 use crate::gateway::GatewayView;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::translate;
 use crate::watch::{Objects, WorkQueues};
 
 /// The most changes that are read at once.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::{Live, PAUSE_MAX, is_newer, pause};
 use holdfast_statemachine::Name;
 use tokio::time::Instant;
 
@@ -11,8 +12,6 @@ use super::spec_refusal::SpecRefusal;
 use super::status_pace::StatusPace;
 use super::write_conflict::WriteConflict;
 use crate::diagnostics::trace::Trace;
-use crate::requests::{PAUSE_MAX, pause};
-use crate::watch::{Live, is_newer};
 
 /// The state of one object during one leader session. `M` is what the mode's strategy remembers besides.
 #[derive(Debug, Default)]

@@ -1,9 +1,8 @@
 //! Identifies another writer of an object from its `managedFields`. Pure.
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::Manager;
 use holdfast_statemachine::Name;
-
-use crate::objects::Manager;
-use crate::watch::Live;
 
 /// The name of a writer that left no trace in `managedFields`.
 const UNKNOWN: &str = "an unknown writer";
@@ -45,10 +44,10 @@ fn newest<'a>(managers: impl Iterator<Item = &'a Manager>) -> Option<Name> {
 mod tests {
     use std::sync::Arc;
 
+    use holdfast_k8s_client::{IpPools, Watchable};
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::watch::{IpPools, Watchable};
 
     fn live(index: u64, managers: &Value) -> Arc<Live> {
         let (_, live) = IpPools::keep(json!({

@@ -4,6 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_status::Awaited;
 use holdfast_statemachine::Name;
 use tokio::time::Instant;
 use tracing::warn;
@@ -13,15 +19,10 @@ use super::requests::{self, Failure};
 use super::spec_refusal::SpecRefusal;
 use super::write_conflict::WriteConflict;
 use crate::diagnostics::metrics::{Load, Loaded};
-use crate::diagnostics::reasons::EventReason;
 use crate::events::Event;
 use crate::events::feedback::Feedback;
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
 use crate::requests::{ByteRateLimit, PodRateLimit, RateLimit};
-use crate::status::Awaited;
-use crate::watch::{Live, Objects, WorkQueues};
+use crate::watch::{Objects, WorkQueues};
 
 /// The shortest time between two writes of one IPPool's status, and between two looks at one that is held back. So
 /// reservations that are made at the same time are written together, which makes the last of them visible earlier.

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::{
+    Absent, Egresses, ExternalIpPools, IpPools, Live, PATIENCE, Watchable, Watched, cause, or_absent,
+};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{FIELD_MANAGER, Kind};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, Resource};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::objects::key::Key;
-use crate::objects::{FIELD_MANAGER, Kind};
-use crate::requests::{Absent, PATIENCE, cause, or_absent};
-use crate::watch::{Egresses, ExternalIpPools, IpPools, Live, Objects, Watchable, Watched};
+use crate::watch::Objects;
 
 /// Why a request failed.
 #[derive(Debug)]

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_k8s_client::{PAUSE_MAX, pause};
 use tokio::time::Instant;
-
-use crate::requests::{PAUSE_MAX, pause};
 
 /// The longest reason that is kept, in bytes. A webhook may give one of any length.
 const WHY_MAX: usize = 512;

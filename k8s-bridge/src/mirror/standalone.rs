@@ -2,6 +2,14 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_status::{
+    Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete, is_newer,
+    is_newer_in, is_up_to_date, json_bytes, lacks_only_pruned_count, pruned_count, put_selected_pods,
+    spec_is_not_written, time_of,
+};
 use holdfast_statemachine::Name;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -16,14 +24,6 @@ use super::wanted_status::{WantedStatus, wanted_status};
 use crate::gateway::Findings;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::objects::{Kind, Object};
-use crate::status::{
-    Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare, complete, is_newer,
-    is_newer_in, is_up_to_date, json_bytes, lacks_only_pruned_count, pruned_count, put_selected_pods,
-    spec_is_not_written, time_of,
-};
-use crate::watch::Live;
 
 /// How often an object is written in one pass if it changes meanwhile.
 const ATTEMPTS: usize = 4;

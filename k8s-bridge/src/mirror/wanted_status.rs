@@ -2,6 +2,14 @@
 
 use std::net::IpAddr;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_status::{
+    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, addresses_were_chosen, compare,
+    cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
+    put_duplicate, realised_status, refuse, steered,
+};
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name, PoolId, PoolKind};
 use serde::Serialize;
@@ -11,14 +19,6 @@ use crate::events::feedback::Feedback;
 use crate::gateway::Findings;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::objects::{Kind, Object};
-use crate::status::{
-    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, addresses_were_chosen, compare,
-    cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
-    put_duplicate, realised_status, refuse, steered,
-};
-use crate::watch::Live;
 
 /// The most held addresses that are read at once, because no entry is applied meanwhile.
 const CHUNK: usize = 1_000;

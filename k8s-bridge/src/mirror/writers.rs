@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -10,8 +12,6 @@ use super::object_state::ObjectState;
 use super::pass::{Context, Next, Part, Pass};
 use super::strategy::Strategy;
 use crate::diagnostics::report::Backlog;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
 
 /// The most passes at the same time.
 const AT_ONCE: usize = 32;

@@ -3,7 +3,7 @@
 //! Absence from the initial list or from a cache proves nothing. These count as proof:
 //!
 //! - a delete event from a watch,
-//! - the API server's response to a GET by name ([`Absent`](crate::requests::Absent) defines which responses count),
+//! - the API server's response to a GET by name (`or_absent` defines which responses count),
 //! - a complete list of the Namespace that started after the ledger recorded the object.
 //!
 //! A static Pod runs without its mirror Pod, so it counts as deleted only if the object stays missing.
@@ -14,6 +14,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use holdfast_k8s_client::{Pods, Watched, answered, list_all};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+use holdfast_k8s_objects::{Kind, static_pod};
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::{Gone, ObjectId, StatefulSetId, Sweep};
 use holdfast_statemachine::{Action, Held, Name, Revision, Source};
 use kube::{Api, ResourceExt};
@@ -25,13 +30,6 @@ use super::reconciler::Reconciler;
 use super::unobserved_pods::BY_NAME_MAX;
 use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
-use crate::objects::static_pod;
-use crate::requests::{answered, list_all};
-use crate::translate;
-use crate::watch::{Pods, Watched};
 
 /// The pause after a proposal that was refused because this replica did not lead.
 const NOT_LED: Duration = Duration::from_secs(1);

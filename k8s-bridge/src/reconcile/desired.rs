@@ -3,18 +3,18 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_status::{addresses_were_chosen, drop_replaced_choices};
+use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, PodOwner};
 use holdfast_statemachine::{Action, Name, Source, rules};
 use jiff::Timestamp;
 
 use super::reconciler::Reconciler;
 use crate::ledger::Ledger;
-use crate::objects::key::Key;
-use crate::objects::problem::FieldProblem;
-use crate::objects::{Kind, Object};
-use crate::status::{addresses_were_chosen, drop_replaced_choices};
-use crate::translate::{self, Accepted};
-use crate::watch::Live;
 
 /// What one object asks for.
 pub struct Desired {

@@ -1,15 +1,15 @@
 //! Records the addresses that running Pods have from another IPAM, in pools that ask for it (R24.6).
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_translate::{self as translate, annotations};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{Owner, PodOwner};
 use holdfast_statemachine::{Action, Mode, Name, PoolKind, rules};
 
 use super::reconciler::Reconciler;
 use crate::ledger::Ledger;
-use crate::objects::key::Key;
-use crate::objects::{Kind, Object};
-use crate::translate::{self, annotations};
-use crate::watch::Live;
 
 /// The most addresses of one Pod. Its author can write any number into its annotation.
 const PER_POD_MAX: usize = 32;

@@ -3,6 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+use holdfast_k8s_translate::Remains;
 use holdfast_statemachine::command::LosePod;
 use holdfast_statemachine::{Action, Name};
 use tracing::{info, warn};
@@ -11,10 +15,6 @@ use super::reconciler::Reconciler;
 use crate::diagnostics::report::Phase;
 use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
-use crate::translate::Remains;
 
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;

@@ -3,6 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::{ConditionReason, EventReason};
+use holdfast_k8s_objects::{Kind, Object, Pod};
+use holdfast_k8s_status::Refusal;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::row::Holder;
 use jiff::Timestamp;
@@ -10,14 +16,8 @@ use tracing::{info, warn};
 
 use super::desired::Desired;
 use super::reconciler::Reconciler;
-use crate::diagnostics::reasons::{ConditionReason, EventReason};
 use crate::events::{Event, last_due};
 use crate::ledger::Ledger;
-use crate::objects::key::Key;
-use crate::objects::problem::FieldProblem;
-use crate::objects::{Kind, Object, Pod};
-use crate::status::Refusal;
-use crate::watch::Live;
 
 /// After this long a refused object gets another look. The reason for the refusal may be gone.
 const AGAIN: Duration = Duration::from_secs(30);

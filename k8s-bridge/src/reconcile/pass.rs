@@ -1,12 +1,12 @@
 //! The reconcile loop: each pass handles all due keys of a lane as one batch.
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
 use tokio::time::Instant;
 
 use super::reconciler::Reconciler;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::Deposed;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
 
 impl<L: Ledger> Reconciler<L> {
     /// Reconciles whatever is due in a lane, until this replica no longer leads. Keys that come during a pass wait for

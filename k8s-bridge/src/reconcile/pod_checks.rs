@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::StatefulSetId;
 use tokio::sync::Notify;
 
 use super::addresses_at_risk::AddressesAtRisk;
-use crate::objects::key::Key;
 
 /// An ordinal of a StatefulSet.
 pub type Ordinal = (StatefulSetId, u32);
@@ -205,8 +205,9 @@ fn ordinals(at_risk: &AddressesAtRisk) -> impl Iterator<Item = Ordinal> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_objects::Kind;
+
     use super::*;
-    use crate::objects::Kind;
 
     fn set(namespace: &str) -> StatefulSetId {
         StatefulSetId { namespace: namespace.into(), name: "pg".into() }

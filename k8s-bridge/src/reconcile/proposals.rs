@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Change, Event, Name, Rejection};
 use tracing::warn;
@@ -12,10 +14,8 @@ use super::addresses_at_risk::{AddressesAtRisk, addresses_at_risk};
 use super::desired::Desired;
 use super::pod_checks::Ordinal;
 use super::reconciler::Reconciler;
-use crate::diagnostics::reasons::ConditionReason;
 use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
-use crate::objects::key::Key;
 
 /// After this long a Pod is looked at again whose StatefulSet has to go first.
 const SET_FIRST: Duration = Duration::from_millis(100);

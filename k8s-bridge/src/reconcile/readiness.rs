@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_k8s_objects::Node;
 use jiff::{SignedDuration, Timestamp};
-
-use crate::objects::Node;
 
 /// How long the condition `Ready` of a Node must have changed before that counts.
 ///

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
-
-use crate::objects::key::Key;
 
 /// Objects that were seen in some state, each with the UID that it had then.
 #[derive(Debug, Default)]

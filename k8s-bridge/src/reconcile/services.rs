@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::{list_all, pause};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{Owner, OwnerRef, ReleaseGrant};
 use holdfast_statemachine::row::{Holder, PoolId, PoolKind};
@@ -17,7 +18,6 @@ use tracing::warn;
 use crate::diagnostics::report::Report;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::requests::{list_all, pause};
 
 /// The most releases in one entry.
 const ENTRY_MAX: usize = 200;
@@ -133,11 +133,12 @@ fn load_balancers_of(service: &Service) -> Vec<LoadBalancer> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_fake_api::Api;
     use holdfast_statemachine::command::{Grant, PutPool, RangeSpec, Selector, Tenants};
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::in_memory::{Api, InMemory};
+    use crate::in_memory::InMemory;
 
     #[tokio::test]
     async fn an_address_is_held_until_its_service_has_none() {

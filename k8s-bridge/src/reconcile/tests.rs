@@ -4,22 +4,24 @@ mod attachments;
 
 use std::sync::Arc;
 
+use holdfast_fake_api::Api;
+use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Nodes, Pods, StatefulSets, Watchable};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_translate::annotations::{FIXED, POOLS, WHEN_SCALED};
 use holdfast_statemachine::Tables;
 use serde_json::{Value, json};
 
 use super::absence::SHOWN_AGAIN;
 use super::{Readiness, Reconciler};
-use crate::diagnostics::reasons::EventReason;
 use crate::diagnostics::report::{Phase, Report};
 use crate::events::feedback::Feedback;
 use crate::events::{Recorder, Unwritten};
-use crate::in_memory::{Api, InMemory, keep};
+use crate::in_memory::{InMemory, keep};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
-use crate::translate::annotations::{FIXED, POOLS, WHEN_SCALED};
-use crate::watch::{Egresses, ExternalIpPools, IpPools, Nodes, Objects, Pods, StatefulSets, Watchable};
+use crate::watch::Objects;
 
 /// What a proxy answers.
 const PAGE: &str = "<html><body>404 Not Found</body></html>";

@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
+use holdfast_k8s_client::{Live, Pods, Watched, answered, list_all};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::{Owner, StatefulSetId};
 use holdfast_statemachine::{Action, Held, Name};
 use kube::Api;
@@ -19,10 +22,6 @@ use super::addresses_at_risk::AddressesAtRisk;
 use super::pod_checks::{Check, Unknown};
 use super::reconciler::Reconciler;
 use crate::ledger::{Ledger, Unproposed};
-use crate::objects::key::Key;
-use crate::requests::{answered, list_all};
-use crate::translate;
-use crate::watch::{Live, Pods, Watched};
 
 /// The most Pods of a Namespace that are asked for by name. For more, the Namespace is listed.
 pub const BY_NAME_MAX: usize = 20;

@@ -9,6 +9,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::{answered, pause};
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, Conflict, Mode};
 use holdfast_statemachine::command::Undrain;
 use holdfast_statemachine::outcome::Note;
@@ -22,17 +27,12 @@ use super::ended::Ended;
 use super::prerequisites::Unfit;
 use super::restored::Restored;
 use super::waiting_pools::WaitingPools;
-use crate::diagnostics::reasons::EventReason;
 use crate::diagnostics::report::{PassedOver, Phase};
 use crate::events::Event;
 use crate::events::feedback::Feedback;
 use crate::ledger::term_ledger::{Deposed, TermLedger};
 use crate::ledger::{Ledger, Unproposed};
-use crate::objects::Kind;
-use crate::objects::key::Key;
 use crate::reconcile::{Reconciler, Services};
-use crate::requests::{answered, pause};
-use crate::translate;
 use crate::watch::Objects;
 
 /// The most claims in one entry.

@@ -4,6 +4,10 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::pause;
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::adopt::Mode;
 use kube::Client;
 use tokio::task::JoinSet;
@@ -12,13 +16,9 @@ use tracing::{info, warn};
 
 use super::group_lease::{GroupLease, RENEWAL};
 use super::prerequisites::{self, Unfit};
-use crate::diagnostics::reasons::EventReason;
 use crate::diagnostics::report::{Phase, Report};
 use crate::events::{self, Event, Recorder};
 use crate::ledger::Ledger;
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::requests::pause;
 use crate::watch::Objects;
 
 /// The API server forgets an Event after an hour, so the Event is repeated.

@@ -7,6 +7,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_status::{ListedAddress, ListedPod, addresses_were_chosen, left_out, listed_items};
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
 use holdfast_statemachine::row::{GrantRow, Holder, PoolId, PoolKind};
@@ -15,11 +20,7 @@ use serde_json::Value;
 
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::objects::{Kind, Object};
-use crate::status::{ListedAddress, ListedPod, addresses_were_chosen, left_out, listed_items};
-use crate::translate;
-use crate::watch::{Cache, Live};
+use crate::watch::Cache;
 
 /// The claims of all objects that were listed.
 pub struct Claims<'a, L> {
@@ -320,13 +321,13 @@ fn placed(status: &Value) -> Vec<(IpAddr, Name)> {
 mod tests {
     use std::sync::Arc;
 
+    use holdfast_k8s_client::{Egresses, IpPools, Pods, Watchable};
+    use holdfast_k8s_status::pool_entries;
     use holdfast_statemachine::Adopt;
     use serde_json::json;
 
     use super::*;
     use crate::in_memory::InMemory;
-    use crate::status::pool_entries;
-    use crate::watch::{Egresses, IpPools, Pods, Watchable};
 
     /// The addresses of an Egress that only Holdfast wrote, of those that are adopted as chosen.
     fn chosen(spec: &Value, field: &str) -> Vec<String> {

@@ -13,6 +13,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use holdfast_k8s_client::{PATIENCE, answered, or_absent};
+use holdfast_k8s_objects::FIELD_MANAGER;
+use holdfast_k8s_preflight::group_lease::REPLICA;
 use http::{Method, Request};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -24,16 +27,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::diagnostics::report::Report;
 use crate::events::micro_time;
-use crate::objects::FIELD_MANAGER;
-use crate::requests::{PATIENCE, answered, or_absent};
 
-/// The Lease's name.
-pub const NAME: &str = "holdfast";
-/// The Lease's Namespace. It is the same for Raft clusters in all Namespaces, and for those outside the Kubernetes
-/// cluster. It always exists, and tenants cannot write to it.
-pub const NAMESPACE: &str = "kube-system";
-/// A Raft cluster is gone if it has not renewed the Lease for this long.
-pub const DURATION: Duration = Duration::from_secs(30);
+pub use holdfast_k8s_preflight::group_lease::{DURATION, Holder, NAME, NAMESPACE, serving};
+
 /// The time between two renewals, and between two looks at another Raft cluster's Lease.
 pub const RENEWAL: Duration = Duration::from_secs(5);
 /// How long after a renewal the holder may still send writes.
@@ -44,36 +40,6 @@ const WRITE_PATIENCE: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 /// How often in a row a renewal is tried if somebody else is faster each time.
 const CONFLICTS_MAX: u32 = 5;
-/// The annotation that says which replica renews the Lease.
-const REPLICA: &str = "holdfast.dev/replica";
-
-/// A Raft cluster that holds the Lease.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
-    /// The Raft cluster's id.
-    pub cluster: String,
-    /// The replica that renews the Lease, and its Namespace.
-    pub replica: String,
-    /// Since when the Raft cluster has held it, as the Raft cluster says.
-    pub since: String,
-}
-
-impl std::fmt::Display for Holder {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Raft cluster {} ({}, since {})", self.cluster, self.replica, self.since)
-    }
-}
-
-impl Holder {
-    /// The Raft cluster that this Lease names. `None` if it was given up.
-    fn of(lease: &Lease) -> Option<Holder> {
-        let spec = lease.spec.as_ref()?;
-        let cluster = spec.holder_identity.clone().filter(|holder| !holder.is_empty())?;
-        let replica = lease.annotations().get(REPLICA).cloned().unwrap_or_else(|| "unknown replica".to_owned());
-        let since = spec.acquire_time.as_ref().map_or_else(|| "?".to_owned(), |at| at.0.to_string());
-        Some(Holder { cluster, replica, since })
-    }
-}
 
 /// The Lease as the leader of one Raft cluster sees it, during one leader session.
 pub struct GroupLease {
@@ -239,34 +205,13 @@ impl GroupLease {
     }
 }
 
-/// The Raft cluster that serves this Kubernetes API, if there is one. If a Lease names a Raft cluster, this looks until
-/// the Raft cluster renews it, or until it counts as gone. `looking` is called with that Raft cluster first.
-pub async fn serving(client: &Client, looking: impl FnOnce(&Holder)) -> Result<Option<Holder>, String> {
-    let leases = Api::<Lease>::namespaced(client.clone(), NAMESPACE);
-    let read = async || -> Result<Option<(Holder, Option<String>)>, kube::Error> {
-        let found = or_absent::<Lease, _>(leases.get(NAME).await, &(), NAME)?;
-        Ok(found.ok().and_then(|lease| Some((Holder::of(&lease)?, lease.resource_version()))))
-    };
-    let Some((holder, first)) = answered(read()).await? else { return Ok(None) };
-    looking(&holder);
-    let seen = Instant::now();
-    while seen.elapsed() < DURATION {
-        sleep(RETRY).await;
-        match answered(read()).await? {
-            None => return Ok(None),
-            Some((holder, version)) if version != first => return Ok(Some(holder)),
-            Some(_) => {}
-        }
-    }
-    Ok(None)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::in_memory;
+    use holdfast_fake_api as fake_api;
 
-    fn lease(server: &in_memory::Api, cluster: &str) -> Arc<GroupLease> {
+    use super::*;
+
+    fn lease(server: &fake_api::Api, cluster: &str) -> Arc<GroupLease> {
         Arc::new(GroupLease::new(&server.client(), cluster))
     }
 
@@ -277,7 +222,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_group_that_is_gone_is_replaced_after_its_duration() {
-        let server = in_memory::Api::new();
+        let server = fake_api::Api::new();
         let (first, second) = (lease(&server, "first"), lease(&server, "second"));
         assert_eq!(holder(&first).await, None);
         assert_eq!(holder(&second).await.as_deref(), Some("first"));
@@ -297,7 +242,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn another_leader_of_the_group_goes_on_at_once() {
-        let server = in_memory::Api::new();
+        let server = fake_api::Api::new();
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/{NAME}");
         let (former, next) = (lease(&server, "one"), lease(&server, "one"));
         assert_eq!((holder(&former).await, holder(&next).await), (None, None));
@@ -311,7 +256,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_group_that_renews_the_lease_writes() {
-        let server = in_memory::Api::new();
+        let server = fake_api::Api::new();
         let lease = lease(&server, "one");
         let objects = Api::<Lease>::namespaced(lease.guard(&server.client()), "default");
         let write = async || {
@@ -335,7 +280,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_group_serves_only_if_it_renews_the_lease() {
-        let server = in_memory::Api::new();
+        let server = fake_api::Api::new();
         assert_eq!(serving(&server.client(), |_| ()).await, Ok(None));
         let lease = lease(&server, "one");
         assert_eq!(holder(&lease).await, None);

@@ -3,6 +3,8 @@
 use std::panic::resume_unwind;
 use std::sync::Arc;
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::lane::Lane;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::info;
@@ -11,8 +13,6 @@ use super::ended::Ended;
 use crate::diagnostics::report::Phase;
 use crate::ledger::Ledger;
 use crate::mirror::{Context, Strategy, Writers};
-use crate::objects::Kind;
-use crate::objects::lane::Lane;
 use crate::reconcile::Reconciler;
 
 /// The first list of a kind.

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_client::{
+    Egresses, ExternalIpPools, IpPools, Namespaces, Nodes, Pods, StatefulSets, Watchable, Watched,
+};
+use holdfast_k8s_objects::lane::Lane;
 use holdfast_statemachine::adopt::Mode;
 use holdfast_statemachine::rules;
 use kube::{Client, Resource};
@@ -24,13 +28,9 @@ use crate::gateway::{BgpController, Findings, Source, Tracker};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Reservations, Standalone};
-use crate::objects::lane::Lane;
 use crate::reconcile::{Readiness, Reconciler, Services};
 use crate::watch::pods::PodView;
-use crate::watch::{
-    Egresses, ExternalIpPools, Informer, IpPools, Namespaces, Nodes, Objects, Pods, StatefulSets, WatchEvent,
-    Watchable, Watched, WorkQueues,
-};
+use crate::watch::{Informer, Objects, WatchEvent, WorkQueues};
 
 /// What the parts of the bridge share during one term. Each part gets only what it uses.
 pub struct LeaderSession<L> {

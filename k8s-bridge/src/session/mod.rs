@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `options` | the bridge's configuration |
 //! | `group_lease` | the Lease that excludes other Holdfast installations |
-//! | `antrea_controller` | detects a conflicting antrea-controller |
 //! | `prerequisites` | checks the mode's prerequisites |
 //! | `await_prerequisites` | waits for them, or fails if adoption has never run |
 //! | `claims` | collects existing allocations from Kubernetes objects |
@@ -20,7 +19,6 @@
 //! This is the only folder that uses both `reconcile` and `mirror`.
 
 mod adoption;
-pub(crate) mod antrea_controller;
 mod await_prerequisites;
 mod claims;
 mod ended;

@@ -1,5 +1,8 @@
 //! Checks that the cluster meets the mode's prerequisites.
 
+use holdfast_k8s_client::{answered, or_absent, pause};
+use holdfast_k8s_objects::crds;
+use holdfast_k8s_preflight::antrea_controller::AntreaController;
 use holdfast_statemachine::adopt::Mode;
 use jiff::Timestamp;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -7,11 +10,8 @@ use kube::api::PartialObjectMeta;
 use kube::{Api, Client, ResourceExt};
 use tracing::warn;
 
-use super::antrea_controller::AntreaController;
 use super::group_lease::{self, Holder};
-use crate::crds;
 use crate::diagnostics::report::Report;
-use crate::requests::{answered, or_absent, pause};
 
 /// Why the bridge cannot work with this Kubernetes API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -135,12 +135,13 @@ async fn check_once(client: &Client, mode: Mode) -> Result<Result<(), Unfit>, ku
 
 #[cfg(test)]
 mod tests {
+    use holdfast_fake_api as fake_api;
+
     use super::*;
-    use crate::in_memory;
 
     #[tokio::test]
     async fn a_definition_is_missing_only_if_the_api_server_says_so() {
-        let server = in_memory::Api::new();
+        let server = fake_api::Api::new();
         server.hide("customresourcedefinitions", "404 page not found");
         assert!(check_once(&server.client(), Mode::Standalone).await.is_err());
         server.unhide();

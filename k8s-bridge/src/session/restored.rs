@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::Owner;
 use holdfast_statemachine::row::{GrantRow, Holder};
@@ -10,7 +11,6 @@ use holdfast_statemachine::{Family, Source};
 
 use super::claims::{Claims, addresses, has, names_a_pod, pod_of};
 use crate::ledger::Ledger;
-use crate::objects::key::Key;
 
 /// A restored ledger, and the objects that were listed.
 pub struct Restored<'a, L> {

@@ -45,12 +45,12 @@ pub fn term_client<L: Ledger>(client: &Client, ledger: L, term: u64) -> Client {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_client::cause;
     use http::Response;
     use tokio::sync::watch;
 
     use super::*;
     use crate::in_memory::InMemory;
-    use crate::requests::cause;
 
     /// An API server that accepts a connection only when a test says so. It counts the requests that reach it.
     struct Server {

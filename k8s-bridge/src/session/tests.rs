@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_fake_api::{Api, Made, has_event};
+use holdfast_k8s_objects::crds;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::adopt::{Adopt, Mode};
 use serde_json::{Value, json};
@@ -11,9 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::group_lease::{DURATION, GroupLease};
 use super::{Options, Unfit, run};
-use crate::crds;
 use crate::diagnostics::report::{Phase, Report};
-use crate::in_memory::{Api, InMemory, Made, has_event};
+use crate::in_memory::InMemory;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

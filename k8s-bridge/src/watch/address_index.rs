@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::live::Live;
-use crate::objects::Object;
-use crate::objects::key::Key;
-use crate::translate;
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::Object;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_translate as translate;
 
 /// The most addresses of one Pod. Its author can write any number into its annotation.
 const PER_POD_MAX: usize = 32;

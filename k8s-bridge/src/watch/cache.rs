@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Namespace, Object};
+use holdfast_k8s_translate::{self as translate, Remains, Surroundings};
 use holdfast_statemachine::Name;
 use tokio::time::Instant;
 
 use super::address_index::AddressIndex;
-use super::live::Live;
-use crate::objects::key::Key;
-use crate::objects::{Kind, Namespace, Object};
-use crate::translate::{self, Remains, Surroundings};
 
 /// What the informers have seen, of all kinds that are watched.
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::requests::pause;
+use holdfast_k8s_client::pause;
 
 /// After this long without an expiry, the next one is a first one again. It is about as long as a watch lasts.
 const QUIET: Duration = Duration::from_mins(5);

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use holdfast_k8s_client::{Backoff, Live, Watchable, Watched, cause, shows_static_pod};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_statemachine::Name;
 use http::Request;
 use kube::client::Body;
@@ -17,15 +20,10 @@ use tower::{BoxError, service_fn};
 use tracing::{info, warn};
 
 use super::expiries::Expiries;
-use super::live::Live;
 use super::objects::Objects;
 use super::watch_event::WatchEvent;
-use super::watched::{Watchable, Watched, shows_static_pod};
 use super::work_queues::WorkQueues;
 use crate::diagnostics::report::Report;
-use crate::objects::key::Key;
-use crate::objects::{Kind, Object};
-use crate::requests::{Backoff, cause};
 
 /// Objects on one page of a list.
 const PAGE: u32 = 500;
@@ -226,11 +224,11 @@ fn annotations(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_fake_api::Api;
+    use holdfast_k8s_client::Pods;
     use serde_json::json;
 
     use super::*;
-    use crate::in_memory::Api;
-    use crate::watch::Pods;
 
     fn pod(uid: &str, annotations: &serde_json::Value) -> Live {
         let metadata = json!({"namespace": "db", "name": "pg-node1", "uid": uid, "annotations": annotations});

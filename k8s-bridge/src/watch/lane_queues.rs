@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+
 use super::queue::Queue;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
 
 /// A queue for each lane. Keys go to the queue of their kind's lane, and each queue has its own taker.
 #[derive(Debug, Default)]

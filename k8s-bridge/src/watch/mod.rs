@@ -5,8 +5,6 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `live` | the cached form of one object |
-//! | `watched` | the watched kinds and their deserialization |
 //! | `cache` | the latest observed version of every object |
 //! | `address_index` | the Pods by the addresses that they show |
 //! | `queue` | a deduplicating, delaying work queue |
@@ -24,22 +22,16 @@ mod cache;
 mod expiries;
 mod informer;
 mod lane_queues;
-mod live;
 mod networks;
 mod objects;
 pub mod pods;
 mod queue;
 mod watch_event;
-mod watched;
 mod work_queues;
 
 pub use cache::Cache;
 pub use informer::Informer;
 pub use lane_queues::LaneQueues;
-pub use live::{Live, is_newer};
 pub use objects::Objects;
 pub use watch_event::WatchEvent;
-pub use watched::{
-    Egresses, ExternalIpPools, IpPools, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable, Watched,
-};
 pub use work_queues::WorkQueues;

@@ -3,6 +3,10 @@
 //! Their CRD comes with Multus. It may be missing or be installed later, so only the CNI ADD of a Pod with secondary
 //! networks waits for the initial list.
 
+use holdfast_k8s_client::{Live, Networks, PATIENCE, Watched, pause};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORKS};
+use holdfast_k8s_objects::{Kind, Object};
 use kube::api::ListParams;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -10,12 +14,6 @@ use tracing::warn;
 
 use super::cache::NetworkList;
 use super::informer::Informer;
-use super::live::Live;
-use super::watched::{Networks, Watched};
-use crate::objects::key::Key;
-use crate::objects::network::{DEFAULT_NETWORK, NETWORKS};
-use crate::objects::{Kind, Object};
-use crate::requests::{PATIENCE, pause};
 
 /// Whether a network annotation of a StatefulSet's Pod template contains this text.
 fn mentions_network(set: &Live, text: &str) -> bool {

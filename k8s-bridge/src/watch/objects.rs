@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_client::{
+    Absent, Egresses, ExternalIpPools, IpPools, Live, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable,
+    Watched, or_absent,
+};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_translate::Surroundings;
 use holdfast_statemachine::command::StatefulSetId;
 use kube::{Api, Client, Resource};
 use tokio::sync::Notify;
 
 use super::cache::Cache;
-use super::live::Live;
-use super::watched::{
-    Egresses, ExternalIpPools, IpPools, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable, Watched,
-};
-use crate::objects::key::Key;
-use crate::objects::{Kind, Object};
-use crate::requests::{Absent, or_absent};
-use crate::translate::Surroundings;
 
 /// The objects, for one leader session.
 pub struct Objects {

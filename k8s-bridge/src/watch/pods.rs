@@ -6,14 +6,16 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::row::PodRef;
 
 pub use crate::events::node_problems::NodeProblems;
-use crate::objects::key::Key;
-use crate::objects::network::selects_networks;
-use crate::objects::static_pod;
-use crate::objects::{Kind, Object};
-use crate::requests::answered;
-use crate::translate::{self, PodWish};
+use holdfast_k8s_client::{Live, answered};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::network::selects_networks;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_translate::{self as translate, PodWish};
+
+use crate::watch::Objects;
 use crate::watch::cache::NetworkList;
-use crate::watch::{Live, Objects};
+
+pub use holdfast_k8s_objects::static_pod::runtime_uid;
 
 /// The Pods, as the present leader session sees them.
 #[derive(Debug, Default)]
@@ -32,11 +34,6 @@ pub enum Unserved {
     NotYet(String),
     /// The Pod is not what the Node says, or its annotations are wrong.
     Refused(String),
-}
-
-/// The UID by which container runtimes know the Pod that the ledger knows by this one.
-pub fn runtime_uid(uid: &str) -> &str {
-    static_pod::hash(uid).unwrap_or(uid)
 }
 
 impl PodView {

@@ -4,11 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use holdfast_k8s_client::pause;
+use holdfast_k8s_objects::key::Key;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-
-use crate::objects::key::Key;
-use crate::requests::pause;
 
 /// Keys that are due now or later. A key that is added again before it is taken is taken once.
 #[derive(Debug, Default)]
@@ -113,8 +112,9 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_objects::Kind;
+
     use super::*;
-    use crate::objects::Kind;
 
     fn key(kind: Kind, name: &str) -> Key {
         Key::cluster(kind, name.into())

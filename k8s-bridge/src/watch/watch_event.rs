@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
-
-use super::live::Live;
-use crate::objects::Kind;
-use crate::objects::key::Key;
 
 /// One thing that an informer has seen. Those of one kind come in the order of its watch.
 #[derive(Clone, Debug)]

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+
 use super::lane_queues::LaneQueues;
 use super::queue::Queue;
 use crate::diagnostics::trace::WaitingTraces;
-use crate::objects::Kind;
-use crate::objects::key::Key;
 
 /// A Reservation is written this long after the first change, so that what Pods and Egresses wait for is written before
 /// it, and so that many changes in a row lead to one write.

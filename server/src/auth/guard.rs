@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use holdfast_api::tls::Identity;
-use holdfast_bridge::tokens::{NodeTokens, TokenUser, Tokens, Verdict};
+use holdfast_k8s_tokens::{NodeTokens, TokenUser, Tokens, Verdict};
 use tonic::Status;
 
 use super::bindings::Bindings;

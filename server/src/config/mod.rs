@@ -11,20 +11,18 @@ use holdfast_api::connection::{Connect, Hosts};
 use holdfast_api::host::{BadHost, EndpointUrl, HostPort};
 use holdfast_api::tls::KeyPairFiles;
 use holdfast_bridge::session::Options;
-use holdfast_bridge::translate::duration;
+use holdfast_k8s_translate::duration;
 use holdfast_raft::{EphemeralStorage, NodeConfig};
 use holdfast_statemachine::row::Policy;
 use holdfast_statemachine::session::Liveness;
 
 use self::flags::Gateway;
 pub use self::flags::{Flags, Mode};
-use crate::archive;
 use crate::error::Error;
 use crate::grpc::{GatewayOptions, LEASE_MAX};
-use crate::logging;
-use crate::path;
 use crate::security::SecurityConfig;
 use crate::wire::{self, Wire};
+use crate::{archive, logging, path};
 
 /// The default of `--listen`.
 const LISTEN: &str = "127.0.0.1:7601";

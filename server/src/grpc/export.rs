@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use holdfast_api::v1;
-use holdfast_bridge::status;
+use holdfast_k8s_status as status;
 use holdfast_statemachine::{Key, Ledger, Row, Store, Tables};
 use serde::Serialize;
 

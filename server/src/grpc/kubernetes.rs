@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use holdfast_api::v1;
-use holdfast_bridge::key::Key;
-use holdfast_bridge::objects::Kind;
 use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::{Phase, Report, State, Watch};
 use holdfast_bridge::session::Mode;
 use holdfast_egress::Gateway;
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::row::AdoptionRow;
 use jiff::Timestamp;
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use holdfast_api::sandbox::container_id;
 use holdfast_api::v1;
-use holdfast_bridge::status::{egress_annotations, pool_annotations};
+use holdfast_k8s_status::{egress_annotations, pool_annotations};
 use holdfast_statemachine::attachment::{AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Retention, StatefulSetId};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};

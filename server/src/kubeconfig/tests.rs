@@ -101,7 +101,7 @@ fn request(path: &str) -> Request<Vec<u8>> {
 }
 
 async fn get(client: &Client) -> Result<String, String> {
-    client.request_text(request("/")).await.map_err(|error| holdfast_bridge::cause(&error))
+    client.request_text(request("/")).await.map_err(|error| holdfast_k8s_client::cause(&error))
 }
 
 /// Accepts a CONNECT request, and relays it to `server`. `heads` gets the request.

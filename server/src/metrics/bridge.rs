@@ -2,9 +2,9 @@
 
 #![allow(clippy::cast_precision_loss, reason = "Prometheus keeps every number as a float")]
 
-use holdfast_bridge::lane::Lane;
 use holdfast_bridge::metrics::Metrics;
 use holdfast_bridge::report::{Phase, State};
+use holdfast_k8s_objects::lane::Lane;
 use tokio::time::Instant;
 
 use super::scrape::Scrape;

@@ -100,7 +100,7 @@ fn unsynced(bridge: &report::State) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_bridge::objects::Kind;
+    use holdfast_k8s_objects::Kind;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! Converts commands to and from protobuf. Their source is a field of the request.
 
 use holdfast_api::v1;
-use holdfast_bridge::crds::RANGES_MAX;
-use holdfast_bridge::translate::{annotations, check_egress_limits, duration};
+use holdfast_k8s_objects::crds::RANGES_MAX;
+use holdfast_k8s_translate::{annotations, check_egress_limits, duration};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone, Grant, Kubelet,
     ObjectId, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, Rebalance,

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_bridge::translate::duration;
+use holdfast_k8s_translate::duration;
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::{ObjectId, Retention};
 use holdfast_statemachine::row::PodRef;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_bridge::translate::{annotations, duration};
+use holdfast_k8s_translate::{annotations, duration};
 
 use super::{assert_page, code, table};
 

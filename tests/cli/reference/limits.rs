@@ -1,8 +1,10 @@
 //! The limits that users can reach, from the constants that enforce them.
 
 use holdfast_api::gateway::PORT_DEPTH_MAX;
-use holdfast_bridge::translate::{annotations, duration};
-use holdfast_bridge::{crds, manifests, status};
+use holdfast_k8s_manifests as manifests;
+use holdfast_k8s_objects::crds;
+use holdfast_k8s_status as status;
+use holdfast_k8s_translate::{annotations, duration};
 use holdfast_server::grpc::LEASE_MAX;
 use holdfast_statemachine::attachment::AttachmentRow;
 use holdfast_statemachine::command::{CAPACITY_MAX, Extended, ReserveSpec};
@@ -50,7 +52,7 @@ fn the_page_is_current() {
         ("Usable IPs of one range in `antrea` mode", private("statemachine/src/pool_spec.rs", "ANTREA_RANGE_MAX")),
         ("Bytes in `holdfast.dev/namespaces`", grouped(annotations::SELECTOR_MAX)),
         ("Size of an IPPool's status; a longer IP list is truncated", format!("{} MiB", status::STATUS_MAX >> 20)),
-        ("Blocks listed in a Reservation's status", private("k8s-bridge/src/status/reservation.rs", "BLOCKS_MAX")),
+        ("Blocks listed in a Reservation's status", private("k8s/status/src/reservation.rs", "BLOCKS_MAX")),
     ]);
     let egress = limits([
         ("`egressIPs` or `externalIPPools` of an Egress", grouped(crds::EGRESS_ITEMS_MAX)),
@@ -73,8 +75,8 @@ fn the_page_is_current() {
         ("Size of all manifest files together", format!("{} MiB", manifests::FILE_MAX >> 20)),
         ("The same when parsed, with aliases expanded", format!("{} MiB", manifests::PARSED_MAX >> 20)),
         ("Size of one object in the Raft log", format!("{} MiB", holdfast_raft::Limits::default().entry_bytes >> 20)),
-        ("Manifest files in one `holdfast apply`", private("k8s-bridge/src/manifests/files.rs", "FILES_MAX")),
-        ("Depth of a manifest directory", private("k8s-bridge/src/manifests/files.rs", "DEPTH_MAX")),
+        ("Manifest files in one `holdfast apply`", private("k8s/manifests/src/files.rs", "FILES_MAX")),
+        ("Depth of a manifest directory", private("k8s/manifests/src/files.rs", "DEPTH_MAX")),
     ]);
     let page = format!(include_str!("limits.md.in"), workloads = workloads, pools = pools, egress = egress, api = api);
     assert_page("limits", &page);

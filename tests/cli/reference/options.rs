@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::{Arg, FromArgMatches};
-use holdfast_bridge::translate::duration;
 use holdfast_cni::{Directory, Ipam};
+use holdfast_k8s_translate::duration;
 use holdfast_server::config::{Config, Flags};
 use holdfast_statemachine::row::Settings;
 

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use holdfast_bridge::gateway::{Cluster, ClusterNode, PodAddress, Realisation, Realised, Update};
+use holdfast_bridge::gateway::{Cluster, ClusterNode, Update};
 use holdfast_egress::engine::NO_WITNESS_LABEL;
+use holdfast_k8s_selection::PodAddress;
+use holdfast_k8s_status::{Realisation, Realised};
 use holdfast_statemachine::adopt::AdoptItem;
 use holdfast_statemachine::command::{
     DeleteEgress, DeleteNode, EgressItem, Kubelet, PutEgress, PutNode, PutPool, RangeSpec, Selector, Tenants, Undrain,

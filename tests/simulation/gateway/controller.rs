@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use holdfast_bridge::gateway::PodAddress;
 use holdfast_egress::engine::{
     Coordinator, Input, Metrics, Output, Placements, Proposal, Renewer, Rows, StreamOutput, Turn,
 };
 use holdfast_egress::{GatewayOptions, may_serve_agents};
+use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::session::Liveness;

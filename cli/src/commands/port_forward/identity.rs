@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use futures::future::join_all;
 use holdfast_api::tls::{Credentials, PemText};
-use holdfast_bridge::tokens::AUDIENCE;
+use holdfast_k8s_tokens::AUDIENCE;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, ServiceAccount};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_api::ClientError;
-use holdfast_bridge::cause;
+use holdfast_k8s_client::cause;
 
 use crate::failure::Failure;
 

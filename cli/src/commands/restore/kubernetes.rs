@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use holdfast_api::{Access, Client, v1};
-use holdfast_bridge::cause;
+use holdfast_k8s_client::cause;
 use holdfast_server::kubeconfig::Kubeconfig;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{

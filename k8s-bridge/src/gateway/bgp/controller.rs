@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_objects::crds::bgp_policy::{DEFINITION, GROUP, KIND, PLURAL, VERSION};
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_statemachine::Name;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
@@ -15,9 +17,7 @@ use super::passwords::{Passwords, SECRET};
 use super::policy::Policy;
 use super::report::{PolicyReport, SecretState};
 use super::writer;
-use crate::crds::bgp_policy::{DEFINITION, GROUP, KIND, PLURAL, VERSION};
 use crate::gateway::view::{GatewayView, Source};
-use crate::objects::{Kind, Object};
 use crate::watch::WatchEvent;
 
 /// The most events of Nodes that are read at once. It is a page of a list.

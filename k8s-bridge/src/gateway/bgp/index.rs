@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use holdfast_k8s_objects::Node;
+use holdfast_k8s_translate::annotations;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
 use super::passwords::Passwords;
 use super::policy::Policy;
 use crate::gateway::speaker_config::{BgpPeer, SpeakerConfig};
-use crate::objects::Node;
-use crate::translate::annotations;
 
 /// For one policy: how many of its Nodes each policy applies to, which may be itself.
 pub type Winners = BTreeMap<Name, u32>;

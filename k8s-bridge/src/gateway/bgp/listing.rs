@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
+use holdfast_k8s_client::{PAUSE_MAX, answered, cause, or_absent, pause};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DynamicObject, ListParams};
 use kube::runtime::watcher::{Config, Event, watcher};
@@ -12,8 +13,6 @@ use kube::{Api, ResourceExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
-
-use crate::requests::{PAUSE_MAX, answered, cause, or_absent, pause};
 
 /// What is known of the objects of a resource.
 #[derive(Clone, Default)]

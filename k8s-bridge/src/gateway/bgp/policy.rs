@@ -2,6 +2,10 @@
 
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::crds::bgp_policy::{BGP_PORT, KIND, RESTART_SECONDS};
+use holdfast_k8s_objects::problem::{FieldProblem, shown};
+use holdfast_k8s_objects::{LabelSelector, ObjectRef};
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::{Labels, Selector};
 use kube::ResourceExt;
@@ -9,11 +13,7 @@ use kube::api::DynamicObject;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::crds::bgp_policy::{BGP_PORT, KIND, RESTART_SECONDS};
 use crate::gateway::speaker_config::BgpPeer;
-use crate::objects::problem::{FieldProblem, shown};
-use crate::objects::{LabelSelector, ObjectRef};
-use crate::translate;
 
 /// Stands for a 4-byte ASN in 2-byte fields (RFC 6793), so no speaker may have it.
 const AS_TRANS: u32 = 23_456;

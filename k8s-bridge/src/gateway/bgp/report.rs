@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType, EventReason};
 use kube::ResourceExt;
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
@@ -9,7 +10,6 @@ use serde_json::{Value, json};
 use super::index::PolicyIndex;
 use super::passwords::{PASSWORD_MAX, Passwords, key_of};
 use super::policy::Policy;
-use crate::diagnostics::reasons::{ConditionReason, ConditionType, EventReason};
 use crate::gateway::view::BgpConflicts;
 
 /// The most items that a message names.

@@ -3,6 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use holdfast_k8s_client::{answered, pause};
+use holdfast_k8s_objects::FIELD_MANAGER;
+use holdfast_k8s_objects::crds::bgp_policy::{API_VERSION, KIND};
+use holdfast_k8s_status::time_of;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{DynamicObject, PostParams};
@@ -12,11 +16,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::report::PolicyReport;
-use crate::crds::bgp_policy::{API_VERSION, KIND};
 use crate::events;
-use crate::objects::FIELD_MANAGER;
-use crate::requests::{answered, pause};
-use crate::status::time_of;
 
 /// The least time between two passes. The counts change with every Node that joins.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_k8s_client::is_newer;
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
 
 use super::view::View;
-use crate::objects::key::Key;
-use crate::watch::is_newer;
 
 /// Reservations by StatefulSet.
 pub type Views = BTreeMap<Key, Arc<View>>;

@@ -5,6 +5,9 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_client::or_absent;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{FIELD_MANAGER, crds};
 use holdfast_statemachine::Name;
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams, PostParams, Preconditions,
@@ -13,11 +16,7 @@ use kube::{Api, Client};
 use serde_json::{Value, json};
 
 use super::view::View;
-use crate::crds;
 use crate::mirror::requests::{Failure, done};
-use crate::objects::FIELD_MANAGER;
-use crate::objects::key::Key;
-use crate::requests::or_absent;
 
 const API_VERSION: &str = "holdfast.dev/v1beta1";
 

@@ -3,6 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_fake_api::{Api, Made, sign};
+use holdfast_k8s_client::{Namespaces, StatefulSets, Watchable};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::ConditionReason;
+use holdfast_k8s_objects::{FIELD_MANAGER, Kind, Object};
+use holdfast_k8s_status::Refusal;
+use holdfast_k8s_translate::translate;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant, ReleaseReservation, StatefulSetId};
 use serde_json::{Value, json};
@@ -13,17 +20,12 @@ use tokio::time::timeout;
 use super::cache::{ReservationCache, Views};
 use super::view::View;
 use super::writer::Reservations;
-use crate::diagnostics::reasons::ConditionReason;
 use crate::diagnostics::report::Report;
 use crate::events::Recorder;
 use crate::events::feedback::Feedback;
-use crate::in_memory::{Api, InMemory, Made, sign};
+use crate::in_memory::InMemory;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
-use crate::objects::{FIELD_MANAGER, Kind, Object};
-use crate::status::Refusal;
-use crate::translate::translate;
-use crate::watch::{Namespaces, Objects, StatefulSets, Watchable, WorkQueues};
+use crate::watch::{Objects, WorkQueues};
 
 const PATH: &str = "/apis/holdfast.dev/v1beta1/namespaces/db/reservations/pg";
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,12 +1,11 @@
 //! The cached fields of one Reservation.
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Manager};
 use holdfast_statemachine::Name;
 use kube::ResourceExt;
 use kube::api::DynamicObject;
 use serde_json::Value;
-
-use crate::objects::key::Key;
-use crate::objects::{Kind, Manager};
 
 /// One version of a Reservation that the API server has.
 #[derive(Clone, Debug)]

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_status::{Refusal, ReservationStatus, Times, cut_message, refuse, reservation_status, time_of};
+use holdfast_k8s_translate::{Surroundings, served_networks};
 use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Ledger as Rows, Millis, Mode, Name, PoolId, Revision, Source};
@@ -12,10 +16,6 @@ use crate::events::feedback::Feedback;
 use crate::events::unlisted::Known;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::status::{Refusal, ReservationStatus, Times, cut_message, refuse, reservation_status, time_of};
-use crate::translate::{Surroundings, served_networks};
 use crate::watch::Objects;
 
 /// Who owns a Reservation. It is deleted together with its owner.

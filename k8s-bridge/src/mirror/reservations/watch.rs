@@ -6,6 +6,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
+use holdfast_k8s_client::{Backoff, cause, pause};
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Source;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{Config, Error, Event, watcher};
@@ -16,9 +19,6 @@ use super::requests;
 use super::view::View;
 use super::writer::Reservations;
 use crate::ledger::Ledger;
-use crate::objects::Kind;
-use crate::objects::key::Key;
-use crate::requests::{Backoff, cause, pause};
 
 /// Objects on one page of a list.
 const PAGE: u32 = 500;

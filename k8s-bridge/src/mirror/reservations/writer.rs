@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_status::{Observed, complete, is_newer_in, shows_reservation};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
@@ -14,9 +16,7 @@ use crate::events::feedback::Feedback;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::requests::Failure;
-use crate::objects::key::Key;
 use crate::requests::RateLimit;
-use crate::status::{Observed, complete, is_newer_in, shows_reservation};
 use crate::watch::{Objects, WorkQueues};
 
 /// The most requests a second, and at once after a rest.

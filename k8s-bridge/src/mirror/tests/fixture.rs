@@ -3,6 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_fake_api::{Api, Made};
+use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Watchable};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_translate as translate;
 use holdfast_statemachine::Action;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -13,14 +19,10 @@ use crate::diagnostics::report::{Report, State};
 use crate::events::feedback::Feedback;
 use crate::events::{self, Recorder};
 use crate::gateway::{Findings, GatewayView};
-use crate::in_memory::{Api, InMemory, Made};
+use crate::in_memory::InMemory;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Standalone, Writers};
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
-use crate::objects::{Kind, Object};
-use crate::translate;
-use crate::watch::{Egresses, ExternalIpPools, IpPools, Objects, Watchable, WorkQueues};
+use crate::watch::{Objects, WorkQueues};
 
 pub const CLUSTER: &str = "c";
 const PATIENCE: Duration = Duration::from_secs(20);

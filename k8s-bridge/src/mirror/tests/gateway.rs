@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_k8s_selection::Overlaps;
+use holdfast_k8s_status::{Realisation, Realised};
 use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
 use holdfast_statemachine::{Action, Name};
 use serde_json::{Value, json};
 
 use super::fixture::{CLUSTER, Fixture, egress, node, pool};
-use crate::gateway::{Overlaps, Realisation, Realised};
 use crate::ledger::Ledger;
 
 const WEB: &str = "egresses/web";
@@ -161,6 +162,6 @@ async fn an_export_does_not_claim_that_a_decision_is_realised() {
     let session = Session { boot: "boot".into(), lease: 3_000, state: SessionState::Active };
     let sessions = vec![("n".into(), Some(session))];
     fixture.ledger.apply(vec![Action::PutSessions(PutSessions { liveness: Liveness::Session, sessions })]);
-    let list = json!(fixture.ledger.read(|ledger| crate::status::list(ledger, CLUSTER)));
+    let list = json!(fixture.ledger.read(|ledger| holdfast_k8s_status::list(ledger, CLUSTER)));
     assert_eq!(list["items"][0]["status"]["conditions"][1]["status"], "Unknown");
 }

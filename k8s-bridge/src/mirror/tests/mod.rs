@@ -4,14 +4,14 @@ mod fixture;
 mod gateway;
 mod status_rate;
 
+use holdfast_fake_api::{has_event, sign};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::ConditionReason;
+use holdfast_k8s_objects::{FIELD_MANAGER, Kind};
+use holdfast_k8s_status::Refusal;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::diagnostics::reasons::ConditionReason;
-use crate::in_memory::{has_event, sign};
-use crate::objects::key::Key;
-use crate::objects::{FIELD_MANAGER, Kind};
-use crate::status::Refusal;
 use fixture::{Fixture, egress, node, pool, writes};
 
 /// A pool, a Node and an Egress whose objects show everything that the ledger says.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use holdfast_fake_api::Made;
+use holdfast_k8s_objects::Kind;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{ReleaseReservation, StatefulSetId};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::fixture::{Fixture, asked};
-use crate::in_memory::Made;
-use crate::objects::Kind;
 
 /// Ordinals of each StatefulSet. The status of their pool has about 20 KiB, which is not small.
 const REPLICAS: u32 = 180;

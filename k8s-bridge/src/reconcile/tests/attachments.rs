@@ -3,6 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_k8s_client::{IpPools, Networks, Nodes, Pods, StatefulSets};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::lane::Lane;
+use holdfast_k8s_objects::network::{NETWORK_STATUS, NETWORKS};
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_translate::annotations::IMPORT;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::adopt::{Adopt, Mode};
 use holdfast_statemachine::attachment::{AttachmentId, Detach};
@@ -11,15 +17,9 @@ use serde_json::{Value, json};
 use tokio::time::{advance, timeout};
 
 use super::{Fixture, keep, on_node, set};
-use crate::diagnostics::reasons::EventReason;
 use crate::ledger::Ledger;
 use crate::mirror::Feed;
-use crate::objects::key::Key;
-use crate::objects::lane::Lane;
-use crate::objects::network::{NETWORK_STATUS, NETWORKS};
 use crate::reconcile::absence::SHOWN_AGAIN;
-use crate::translate::annotations::IMPORT;
-use crate::watch::{IpPools, Networks, Nodes, Pods, StatefulSets};
 
 const PATH: &str = "/api/v1/namespaces/db/pods/web";
 

@@ -4,6 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_fake_api::{Api, sign};
+use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Live, Nodes, Pods, StatefulSets};
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_translate::annotations::POOLS;
 use holdfast_statemachine::Mode;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -12,13 +16,11 @@ use super::Adoption;
 use crate::diagnostics::report::Report;
 use crate::events::Recorder;
 use crate::events::feedback::Feedback;
-use crate::in_memory::{Api, InMemory, keep, sign};
+use crate::in_memory::{InMemory, keep};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
-use crate::objects::key::Key;
 use crate::reconcile::{Readiness, Reconciler, Services};
-use crate::translate::annotations::POOLS;
-use crate::watch::{Egresses, ExternalIpPools, IpPools, Live, Nodes, Objects, Pods, StatefulSets};
+use crate::watch::Objects;
 
 type Listed = (Key, Live);
 

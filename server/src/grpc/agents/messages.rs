@@ -1,8 +1,8 @@
 //! Converts between the agents' protobuf messages and the ledger's types.
 
 use holdfast_api::v1;
-use holdfast_bridge::pods::runtime_uid;
-use holdfast_bridge::translate::annotations::{NAME_ALLOWED, is_object_name};
+use holdfast_k8s_objects::static_pod::runtime_uid;
+use holdfast_k8s_translate::annotations::{NAME_ALLOWED, is_object_name};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::{Attach, AttachmentId, AttachmentRow, InterfaceAddress, PutAgent};
 use holdfast_statemachine::command::Labels;

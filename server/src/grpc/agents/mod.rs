@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
 use holdfast_api::v1::agent_server::Agent;
-use holdfast_bridge::pods::{PodView, Unserved, runtime_uid};
-use holdfast_bridge::translate::annotations;
+use holdfast_bridge::pods::{PodView, Unserved};
+use holdfast_k8s_objects::static_pod::runtime_uid;
+use holdfast_k8s_translate::annotations;
 use holdfast_raft::Node;
 use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
 use holdfast_statemachine::command::StatefulSetId;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use holdfast_bridge::crds;
+use holdfast_k8s_objects::crds;
 use k8s_openapi::api::authentication::v1::BoundObjectReference;
 use parking_lot::Mutex;
 use serde_json::{Value, json};

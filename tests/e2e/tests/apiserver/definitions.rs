@@ -289,7 +289,7 @@ async fn only_gateway_and_prefix_length_of_an_ip_pool_are_immutable() {
 /// The unit tests of `manifests` expect the same of Holdfast.
 #[test]
 fn kubectl_reads_values_as_the_test_data_says() {
-    let path = format!("{}/k8s-bridge/testdata/kubectl.yaml", holdfast_test_support::ROOT);
+    let path = format!("{}/k8s/manifests/testdata/kubectl.yaml", holdfast_test_support::ROOT);
     let read = control_plane().kubectl(&["label", "--local", "-o", "json", "-f", &path, "a=b"]).expect(0).json();
     for case in read["cases"].as_array().expect("a list") {
         let expected: Value = serde_json::from_str(case["json"].as_str().expect("a text")).expect("JSON");

@@ -6,9 +6,9 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use holdfast_bridge::import::{Plan, Request};
-use holdfast_bridge::objects::{Kind, Object};
 use holdfast_e2e::tools::tool;
+use holdfast_k8s_import::{Plan, Request};
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_test_support::{LocalCluster, binary, manifests, seed};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

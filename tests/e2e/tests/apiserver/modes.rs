@@ -1,8 +1,8 @@
 //! Mode prerequisites, and the options for Node readiness. If a prerequisite is not met, a new replica exits. After
 //! adoption it keeps serving, and only the Kubernetes bridge pauses.
 
-use holdfast_bridge::crds;
 use holdfast_e2e::harness::{Fixture, Harness, Kind, Rows, egress, external_pool, node, pool, range, set};
+use holdfast_k8s_objects::crds;
 use holdfast_test_support::{Process, command, free_addresses, http_until, run};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};

@@ -9,12 +9,12 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
 use futures::FutureExt;
-use holdfast_bridge::objects;
 use holdfast_e2e::fake_kubelet::{Addresses, Kubelet};
 use holdfast_e2e::harness::{
     Fixture, Harness, Kind, PATIENCE, PAUSE, Recorder, Rows, cidr, egress, external_pool, node, now, pool, range,
     run_of, set,
 };
+use holdfast_k8s_objects as objects;
 use serde_json::{Value, json};
 
 /// Another writer of the bridge's objects.

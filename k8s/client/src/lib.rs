@@ -1,0 +1,27 @@
+//! Requests to the Kubernetes API server: timeouts, retries and lists.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `absence` | decides whether a response proves that an object does not exist |
+//! | `response` | request timeouts and one-line error messages |
+//! | `backoff` | backoff between retries |
+//! | `listing` | paginated lists |
+//! | `live` | the cached form of one object |
+//! | `watched` | the watched kinds and their deserialization |
+
+mod absence;
+mod backoff;
+mod listing;
+mod live;
+mod response;
+mod watched;
+
+pub use absence::{Absent, or_absent};
+pub use backoff::{Backoff, PAUSE_MAX, pause};
+pub use listing::list_all;
+pub use live::{Live, is_newer};
+pub use response::{PATIENCE, answered, cause};
+pub use watched::{
+    Egresses, ExternalIpPools, IpPools, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable, Watched,
+    shows_static_pod,
+};

@@ -1,0 +1,242 @@
+//! The watched kinds. Objects are deserialized straight into their reduced, cached form, because 50,000 whole Pods
+//! would take hundreds of MiB.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORK_STATUS, NETWORKS};
+use holdfast_k8s_objects::{self as objects, Kind, Object, static_pod};
+use holdfast_k8s_translate::annotations;
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::Labels;
+use kube::api::ObjectMeta;
+use kube::core::{ClusterResourceScope, NamespaceResourceScope};
+use kube::{Api, Client, Resource};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use super::live::Live;
+
+/// A kind that is watched.
+pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
+    /// The kind.
+    const KIND: Kind;
+    /// The path segment of its collection.
+    const PLURAL: &'static str;
+    /// Whether its objects live in a namespace, as a type of kube.
+    type Scope;
+    /// The form in which an object is read from the wire.
+    type Wire: DeserializeOwned;
+
+    /// Turns an object from the wire into what is kept of it.
+    fn keep(wire: Self::Wire) -> Result<(objects::ObjectMeta, Live), String>;
+}
+
+/// An object of a watched kind, with the metadata that kube's watcher needs.
+#[derive(Clone, Debug)]
+pub struct Watched<T> {
+    meta: ObjectMeta,
+    /// What is kept of it.
+    pub live: Arc<Live>,
+    /// Its labels, of which `live` may have none.
+    pub labels: Labels,
+    kind: std::marker::PhantomData<T>,
+}
+
+impl<T: Watchable> Watched<T> {
+    /// Its key.
+    pub fn key(&self) -> Key {
+        let name = |name: &Option<String>| Name::from(name.as_deref().unwrap_or_default());
+        Key { kind: T::KIND, namespace: name(&self.meta.namespace), name: name(&self.meta.name) }
+    }
+
+    /// Requests for all objects of the kind, in all namespaces.
+    pub fn api(client: Client) -> Api<Watched<T>> {
+        Api::all(client)
+    }
+}
+
+impl<'de, T: Watchable> Deserialize<'de> for Watched<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (metadata, live) = T::keep(T::Wire::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        let text = |name: &Name| Some(name.to_string());
+        let meta = ObjectMeta {
+            name: text(&metadata.name),
+            namespace: metadata.namespace.as_ref().and_then(text),
+            uid: text(&live.uid),
+            resource_version: text(&live.resource_version),
+            ..ObjectMeta::default()
+        };
+        Ok(Watched { meta, live: Arc::new(live), labels: metadata.labels, kind: std::marker::PhantomData })
+    }
+}
+
+impl<T: Watchable> Resource for Watched<T> {
+    type DynamicType = ();
+    type Scope = T::Scope;
+
+    fn kind((): &()) -> Cow<'_, str> {
+        T::KIND.name().into()
+    }
+
+    fn group((): &()) -> Cow<'_, str> {
+        T::KIND.api_version().rsplit_once('/').map_or("", |(group, _)| group).into()
+    }
+
+    fn version((): &()) -> Cow<'_, str> {
+        T::KIND.api_version().rsplit_once('/').map_or(T::KIND.api_version(), |(_, version)| version).into()
+    }
+
+    fn plural((): &()) -> Cow<'_, str> {
+        T::PLURAL.into()
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.meta
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.meta
+    }
+}
+
+/// A kind whose every object can be read, because the API server checks its schema.
+macro_rules! typed {
+    ($marker:ident, $type:ty, $kind:expr, $plural:literal, $scope:ty, $object:expr) => {
+        #[doc = concat!("All ", $plural, ".")]
+        #[derive(Clone, Debug)]
+        pub struct $marker;
+
+        impl Watchable for $marker {
+            const KIND: Kind = $kind;
+            const PLURAL: &'static str = $plural;
+            type Scope = $scope;
+            type Wire = $type;
+
+            fn keep(mut wire: $type) -> Result<(objects::ObjectMeta, Live), String> {
+                if let Some(uid) = static_pod::uid(&wire.metadata).filter(|_| Self::KIND == Kind::Pod) {
+                    wire.metadata.uid = Some(uid);
+                }
+                let metadata = wire.metadata.clone();
+                trim($kind, &mut wire.metadata);
+                let live = Live {
+                    uid: metadata.uid.clone().unwrap_or_default(),
+                    resource_version: metadata.resource_version.clone().unwrap_or_default(),
+                    generation: metadata.generation,
+                    object: Ok($object(wire)),
+                    status: Value::Null,
+                    managers: Vec::new(),
+                };
+                Ok((metadata, live))
+            }
+        }
+    };
+}
+
+/// A custom kind. One object that cannot be read does not keep the others from being read.
+macro_rules! custom {
+    ($marker:ident, $kind:expr, $plural:literal, $scope:ty) => {
+        #[doc = concat!("All ", $plural, ".")]
+        #[derive(Clone, Debug)]
+        pub struct $marker;
+
+        impl Watchable for $marker {
+            const KIND: Kind = $kind;
+            const PLURAL: &'static str = $plural;
+            type Scope = $scope;
+            type Wire = Value;
+
+            fn keep(wire: Value) -> Result<(objects::ObjectMeta, Live), String> {
+                keep_custom($kind, wire)
+            }
+        }
+    };
+}
+
+typed!(Namespaces, objects::Namespace, Kind::Namespace, "namespaces", ClusterResourceScope, Object::Namespace);
+typed!(Nodes, objects::Node, Kind::Node, "nodes", ClusterResourceScope, |node| Object::Node(Box::new(node)));
+typed!(Pods, objects::Pod, Kind::Pod, "pods", NamespaceResourceScope, |pod| Object::Pod(Box::new(pod)));
+typed!(StatefulSets, objects::StatefulSet, Kind::StatefulSet, "statefulsets", NamespaceResourceScope, |set| {
+    Object::StatefulSet(Box::new(set))
+});
+custom!(IpPools, Kind::IpPool, "ippools", ClusterResourceScope);
+custom!(ExternalIpPools, Kind::ExternalIpPool, "externalippools", ClusterResourceScope);
+custom!(Egresses, Kind::Egress, "egresses", ClusterResourceScope);
+custom!(Networks, Kind::Network, "network-attachment-definitions", NamespaceResourceScope);
+
+/// Whether an object only shows a static Pod. Its deletion does not prove that the Pod is gone.
+pub fn shows_static_pod(live: &Live) -> bool {
+    static_pod::hash(&live.uid).is_some()
+}
+
+/// Drops the labels and annotations that nothing reads from the cache.
+fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
+    if kind != Kind::Node && kind != Kind::Namespace {
+        metadata.labels.clear();
+    }
+    let foreign: &[&str] = if kind == Kind::Node {
+        &objects::Node::CALICO_ADDRESSES
+    } else {
+        &[NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS]
+    };
+    metadata.annotations.retain(|key, _| annotations::is_read(key) || foreign.contains(&&**key));
+    if metadata.annotations.is_empty() {
+        // Unlike `retain`, this frees the map's last node.
+        metadata.annotations.clear();
+    }
+}
+
+fn keep_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), String> {
+    let metadata: objects::ObjectMeta =
+        Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null)).map_err(|error| error.to_string())?;
+    let managers = wire.pointer_mut("/metadata/managedFields").map(Value::take).unwrap_or_default();
+    let status = wire.get_mut("status").map(Value::take).unwrap_or_default();
+    let live = Live {
+        object: Object::from_value(kind, &wire),
+        uid: metadata.uid.clone().unwrap_or_default(),
+        resource_version: metadata.resource_version.clone().unwrap_or_default(),
+        generation: metadata.generation,
+        status,
+        managers: serde_json::from_value(managers).unwrap_or_default(),
+    };
+    Ok((metadata, live))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn annotated<T: Watchable>(namespace: &str, name: &str, hash: &str) -> Live {
+        let annotations = json!({"kubernetes.io/config.mirror": hash});
+        let metadata = json!({"namespace": namespace, "name": name, "uid": "own", "annotations": annotations});
+        let wire =
+            serde_json::from_value(json!({"metadata": metadata, "spec": {"template": {}}})).expect("is an object");
+        T::keep(wire).expect("is kept").1
+    }
+
+    #[test]
+    fn only_a_pod_with_a_short_hash_shows_a_static_pod() {
+        assert!(shows_static_pod(&annotated::<Pods>("db", "pg", &"a".repeat(64))));
+        for other in [
+            annotated::<Pods>("db", "pg", ""),
+            annotated::<Pods>("db", "pg", &"a".repeat(65)),
+            annotated::<StatefulSets>("db", "pg", "hash"),
+        ] {
+            assert_eq!((&*other.uid, shows_static_pod(&other)), ("own", false));
+        }
+    }
+
+    #[test]
+    fn no_pod_gets_the_uid_of_another_by_its_hash() {
+        let uid = annotated::<Pods>("db", "pg", "hash").uid;
+        assert_eq!(static_pod::hash(&uid), Some("hash"));
+        for (namespace, name, hash) in [("web", "pg", "hash"), ("db", "other", "hash"), ("web", "pg", &*uid)] {
+            assert_ne!(annotated::<Pods>(namespace, name, hash).uid, uid);
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! Strict parsing of Kubernetes manifests. Any error rejects all files.
+//!
+//! - A path is a file, a directory or `-` (standard input). A file given by path is read whatever its name. Directories
+//!   are read recursively in name order, taking `.yaml`, `.yml` and `.json` files. Names that begin with a dot are
+//!   skipped, because a mounted ConfigMap keeps its versions there.
+//! - A file is decoded and parsed as kubectl does it (`encoding`, `documents`, `scalar`). The files of kustomize and
+//!   Helm themselves are skipped with a note (`tools`).
+//! - A file holds any number of documents. A document is an object or a list (`v1 List`, `PodList`, ...), and lists may
+//!   nest. Empty documents are skipped and not counted.
+//! - An object of an unsupported kind is skipped with a note. It is rejected if it looks like a supported kind that is
+//!   misspelt or has another API version or group (`misspelt`).
+//! - Unknown fields, duplicate keys and values of the wrong type are rejected ([`Strictness`]).
+//! - The errors of all files are collected, up to 100. If there is any, no object is returned.
+//! - One `budget` bounds the whole input.
+
+mod budget;
+mod convert;
+mod document;
+mod documents;
+mod encoding;
+mod files;
+mod json;
+mod misspelt;
+mod scalar;
+mod schemas;
+mod tools;
+mod yaml;
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use holdfast_k8s_objects::crds::bgp_policy;
+use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem, shown};
+use holdfast_k8s_objects::{Kind, Object, ObjectRef, reference_of};
+use holdfast_k8s_translate as translate;
+use holdfast_statemachine::Name;
+use serde_json::{Map, Value};
+
+use budget::{Budget, Unread};
+use document::Document;
+use documents::Documents;
+use schemas::Schemas;
+
+pub use budget::PARSED_MAX;
+pub use files::FILE_MAX;
+
+/// Reading stops after so many errors.
+const PROBLEMS_MAX: usize = 100;
+
+/// What becomes of an unknown field, a duplicate key, and a value of another type in a field that is not used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Strictness {
+    /// It is refused.
+    #[default]
+    Strict,
+    /// It is ignored, with a note: manifests of a newer Kubernetes may have fields that this build does not know.
+    Lenient,
+}
+
+/// What the files hold.
+#[derive(Debug, Default)]
+pub struct Manifests {
+    /// Every object of a kind that is read, in reading order.
+    pub objects: Vec<Placed>,
+    /// One line for each object that was skipped and each field that was ignored.
+    pub notes: Vec<String>,
+}
+
+/// An object, and where it was read.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Placed {
+    /// The object.
+    pub object: Object,
+    /// Where it was read.
+    pub place: Place,
+}
+
+impl Manifests {
+    /// The objects, in reading order.
+    pub fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.objects.iter().map(|placed| &placed.object)
+    }
+}
+
+/// Reads all paths, in order. `stdin` is read where a path is `-`.
+pub fn read(paths: &[PathBuf], stdin: &mut dyn Read, strictness: Strictness) -> Result<Manifests, Vec<Problem>> {
+    let (files, problems) = files::find(paths);
+    let mut reader = Reader { strictness, problems, ..Reader::default() };
+    let mut left = FILE_MAX;
+    for file in files {
+        match file.load(stdin, &mut left) {
+            Ok(bytes) => reader.file(&file.name(), bytes),
+            Err(problem) => reader.reject(problem),
+        }
+        if reader.has_stopped {
+            break;
+        }
+    }
+    reader.finish()
+}
+
+/// Reads one text strictly, as a file of this name.
+pub fn read_text(name: &str, text: &str) -> Result<Manifests, Vec<Problem>> {
+    let mut reader = Reader::default();
+    reader.file(&name.into(), text.into());
+    reader.finish()
+}
+
+#[derive(Default)]
+struct Reader {
+    strictness: Strictness,
+    schemas: Schemas,
+    budget: Budget,
+    manifests: Manifests,
+    seen: BTreeMap<ObjectRef, Place>,
+    problems: Vec<Problem>,
+    /// A bound was passed, and the last problem says which.
+    has_stopped: bool,
+}
+
+impl Reader {
+    fn file(&mut self, file: &Arc<str>, bytes: Vec<u8>) {
+        let path = Path::new(&**file);
+        let unreadable = |why: String| Problem::Unreadable { path: path.to_owned(), error: std::io::Error::other(why) };
+        let size = bytes.len();
+        let text = match encoding::decode(bytes) {
+            Ok(text) => text,
+            Err(why) => return self.reject(unreadable(why.to_owned())),
+        };
+        // Decoding can triple a text, and the parser copies a scalar before we see its length.
+        drop(self.budget.spend(4 * text.len().saturating_sub(size)));
+        let earlier = self.problems.len();
+        self.text(file, &text);
+        if self.problems.len() > earlier
+            && let Some(command) = tools::template_renderer(path, &text)
+        {
+            self.problems.truncate(earlier);
+            self.problems.push(unreadable(format!("it is a Helm template: run `{command}`")));
+        }
+    }
+
+    fn text(&mut self, file: &Arc<str>, text: &str) {
+        let path = Path::new(&**file);
+        let renderer = tools::renderer(path);
+        let mut documents = Documents::new(text, path.extension().is_some_and(|extension| extension == "json"));
+        for document in 1.. {
+            let place = |line| Place { file: file.clone(), document, line, item: String::new() };
+            match documents.read(&mut self.budget) {
+                Ok(None) => return self.stop_if_spent(&place(documents.line())),
+                Ok(Some(read)) => self.document(&place(read.line), read, renderer.as_deref()),
+                Err(Unread::Spent) => {}
+                Err(Unread::Invalid(message)) => {
+                    return self.reject(Problem::Syntax { place: place(documents.line()), message });
+                }
+            }
+            self.budget.end_document();
+            self.stop_if_spent(&place(documents.line()));
+            if self.has_stopped {
+                return;
+            }
+        }
+    }
+
+    fn document(&mut self, place: &Place, document: Document, renderer: Option<&str>) {
+        let Document { value, duplicates, .. } = document;
+        // An object is read whatever the name of its file: `--prune` would delete it otherwise.
+        if let Some(command) = renderer.filter(|_| value["kind"] == "Kustomization" || !is_object(&value)) {
+            return self.note(format!("{place} skipped: not a manifest; for what it describes, run `{command}`"));
+        }
+        let object = reference_of(&value);
+        let problem = |duplicate| Problem::Syntax { place: place.clone(), message: format!("{object}: {duplicate}") };
+        self.misfits(duplicates.into_iter().map(problem));
+        self.value(place.clone(), value, None);
+    }
+
+    /// Takes in one object or list. `inherited` is what a typed list says of items that do not say it.
+    fn value(&mut self, place: Place, value: Value, inherited: Option<&(String, String)>) {
+        if self.has_stopped || self.budget.is_spent() {
+            return;
+        }
+        let Value::Object(mut fields) = value else {
+            let message = format!("{} is not an object with apiVersion, kind and metadata", shown(&value));
+            return self.reject(Problem::Syntax { place, message });
+        };
+        if let Some((api_version, kind)) = inherited {
+            drop(self.budget.spend(api_version.len() + kind.len()));
+            fields.entry("apiVersion").or_insert_with(|| api_version.as_str().into());
+            fields.entry("kind").or_insert_with(|| kind.as_str().into());
+        }
+        let mut value = Value::Object(fields);
+        let (Some(api_version), Some(kind)) =
+            (self.text_field(&place, &value, "apiVersion"), self.text_field(&place, &value, "kind"))
+        else {
+            return;
+        };
+        if let Some(item) = kind.strip_suffix("List")
+            && let Some(items) = value.as_object_mut().and_then(|fields| list_items(fields, item))
+        {
+            let of = (!item.is_empty()).then(|| (api_version, item.to_owned()));
+            for (i, value) in items.into_iter().enumerate() {
+                let dot = if place.item.is_empty() { "" } else { "." };
+                let item = format!("{}{dot}items[{i}]", place.item);
+                self.value(Place { item, ..place.clone() }, value, of.as_ref());
+            }
+            return;
+        }
+        convert::fill_empty_labels(&mut value);
+        match Kind::find(&api_version, &kind) {
+            Some(kind) => self.object(place, kind, &value),
+            None if api_version == convert::V1ALPHA2 && kind == Kind::IpPool.name() => self.former_pool(place, value),
+            None => self.other_kind(place, &api_version, &kind, &value),
+        }
+    }
+
+    fn former_pool(&mut self, place: Place, mut value: Value) {
+        if let Err(problem) = convert::ip_pool(&mut value) {
+            return self.refuse(place, problem);
+        }
+        let earlier = self.problems.len();
+        self.object(place, Kind::IpPool, &value);
+        for problem in &mut self.problems[earlier..] {
+            if let Problem::Field { problem, .. } = problem {
+                // That is where the file has these fields.
+                problem.field = problem.field.replace("spec.subnetInfo", "spec.ipRanges[0]");
+            }
+        }
+    }
+
+    fn text_field(&mut self, place: &Place, value: &Value, field: &str) -> Option<String> {
+        let held = value.get(field).filter(|held| !held.is_null() && *held != "");
+        if let Some(Value::String(text)) = held {
+            return Some(text.clone());
+        }
+        let object = reference_of(value);
+        let problem = match held {
+            None => FieldProblem::missing(&object, field, "it is required"),
+            Some(_) => FieldProblem::mistyped(&object, field, held, "string"),
+        };
+        self.refuse(place.clone(), problem);
+        None
+    }
+
+    /// Skips an object of a kind that is not read, or refuses it if one that is read was meant. Leniently, too: what
+    /// is skipped is not declared, and may be deleted for that.
+    fn other_kind(&mut self, place: Place, api_version: &str, kind: &str, value: &Value) {
+        let object = reference_of(value);
+        let Some(meant) = misspelt::meant(api_version, kind) else {
+            let why = if (api_version, kind) == (bgp_policy::API_VERSION, bgp_policy::KIND) {
+                "the ledger does not record BGPPolicies; apply it with kubectl"
+            } else {
+                "unsupported kind"
+            };
+            return self.note(format!("{place}: {object} ({api_version}) skipped: {why}"));
+        };
+        if meant.kind == kind && meant.api_version.is_none() {
+            self.refuse(place, FieldProblem::mistyped(&object, "items", value.get("items"), "array"));
+        } else if meant.kind != kind {
+            let allowed = format!("unsupported kind; did you mean {}?", meant.kind);
+            self.refuse(place, FieldProblem::text(&object, "kind", kind, allowed));
+        } else if let Some(read) = meant.api_version {
+            let allowed = format!("{} is supported only in {read}", meant.kind);
+            self.refuse(place, FieldProblem::text(&object, "apiVersion", api_version, allowed));
+        }
+    }
+
+    fn object(&mut self, place: Place, kind: Kind, value: &Value) {
+        drop(self.budget.spend(budget::OBJECT));
+        let mut misfits = self.schemas.check(kind, value, &place);
+        let object = Object::from_value(kind, value);
+        if let Err(problem) = &object {
+            // The schema may have found the same value: one message is enough.
+            misfits.retain(|it| !matches!(it, Problem::Field { problem: same, .. } if same.field == problem.field));
+        }
+        self.misfits(misfits);
+        let object = match object {
+            Ok(object) => object,
+            Err(problem) => return self.refuse(place, problem),
+        };
+        for problem in translate::check(&object) {
+            self.refuse(place.clone(), problem);
+        }
+        let reference = object.reference();
+        if let Some(first) = self.seen.get(&reference) {
+            let (first, second) = (Box::new(first.clone()), Box::new(place));
+            return self.reject(Problem::Duplicate { object: reference, first, second });
+        }
+        self.seen.insert(reference, place.clone());
+        self.manifests.objects.push(Placed { object, place });
+    }
+
+    /// Refuses or notes what does not fit the schema of its kind.
+    fn misfits(&mut self, misfits: impl IntoIterator<Item = Problem>) {
+        for misfit in misfits {
+            if self.has_stopped || self.budget.is_spent() {
+                return;
+            }
+            match self.strictness {
+                Strictness::Strict => self.reject(misfit),
+                Strictness::Lenient => self.note(format!("ignored: {misfit}")),
+            }
+        }
+    }
+
+    fn note(&mut self, note: String) {
+        if self.budget.value(note.len()).is_ok() {
+            self.manifests.notes.push(note);
+        }
+    }
+
+    fn refuse(&mut self, place: Place, problem: FieldProblem) {
+        self.reject(Problem::Field { place, problem: Box::new(problem) });
+    }
+
+    fn reject(&mut self, problem: Problem) {
+        if self.has_stopped || self.budget.is_spent() && !self.problems.is_empty() {
+            return;
+        }
+        // A message repeats its object's name, however long that is. It is copied twice more on its way to the user.
+        drop(self.budget.spend(3 * problem.to_string().len()));
+        self.has_stopped = matches!(problem, Problem::TooLarge { .. });
+        self.problems.push(problem);
+        if self.problems.len() >= PROBLEMS_MAX {
+            self.problems.push(Problem::Stopped { errors: self.problems.len() });
+            self.has_stopped = true;
+        }
+    }
+
+    fn stop_if_spent(&mut self, place: &Place) {
+        if self.budget.is_spent() && !self.has_stopped {
+            self.problems.push(Problem::OverBudget { place: place.clone(), limit: PARSED_MAX });
+            self.has_stopped = true;
+        }
+    }
+
+    /// The command of a Pod or a StatefulSet repeats the labels and the pools of its Namespace.
+    fn pay_for_namespaces(&mut self) {
+        let cost = |namespace: &Object| {
+            let metadata = namespace.metadata();
+            let labels = metadata.labels.iter().map(|(key, value)| 48 + key.len() + value.len());
+            let pools = metadata.annotations.get(translate::annotations::POOLS).map_or(0, Name::len);
+            (metadata.name.clone(), pools + labels.sum::<usize>())
+        };
+        let costs: BTreeMap<_, _> =
+            self.manifests.objects().filter(|it| it.kind() == Kind::Namespace).map(cost).collect();
+        let mut inside = self.manifests.objects.iter().filter(|placed| placed.object.kind().namespaced());
+        let cost = |object: &Object| costs.get(&object.metadata().namespace()).copied().unwrap_or_default();
+        if let Some(last) = inside.find(|placed| self.budget.spend(cost(&placed.object)).is_err()) {
+            self.stop_if_spent(&last.place.clone());
+        }
+    }
+
+    fn finish(mut self) -> Result<Manifests, Vec<Problem>> {
+        self.pay_for_namespaces();
+        if self.problems.is_empty() { Ok(self.manifests) } else { Err(self.problems) }
+    }
+}
+
+/// Whether a value says what it is.
+fn is_object(value: &Value) -> bool {
+    value.get("apiVersion").is_some() && value.get("kind").is_some()
+}
+
+/// The items of a list; `None` if this is no list but an object of a kind whose name ends like one.
+fn list_items(fields: &mut Map<String, Value>, item: &str) -> Option<Vec<Value>> {
+    // A list may leave out its items, but not give them under another name: nobody would notice that they are missing.
+    let is_known = |field: &String| ["apiVersion", "kind", "metadata", "items"].contains(&field.as_str());
+    let is_list = item.is_empty() || Kind::ALL.iter().any(|kind| kind.name() == item);
+    let is_empty = is_list && fields.keys().all(is_known);
+    match fields.get_mut("items") {
+        Some(Value::Array(items)) => Some(std::mem::take(items)),
+        Some(Value::Null) | None if is_empty => Some(Vec::new()),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,145 @@
+//! Validates field names and types against each kind's schema.
+//!
+//! This applies only to manifests. The API server has already validated the objects that it sends, and a newer one may
+//! send fields that this build does not know.
+
+use std::collections::BTreeMap;
+
+use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem, push_field, push_index};
+use holdfast_k8s_objects::spelling::nearest;
+use holdfast_k8s_objects::{Kind, ObjectRef, crds, reference_as};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
+use k8s_openapi::schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value};
+
+use super::PROBLEMS_MAX;
+
+/// The schemas of the kinds that were met, each made once.
+#[derive(Debug, Default)]
+pub(super) struct Schemas(BTreeMap<Kind, Value>);
+
+impl Schemas {
+    /// Every field that the object's kind does not have, and every value of another type than its field's. Fields that
+    /// are missing are not reported here: `objects` checks the required ones.
+    pub(super) fn check(&mut self, kind: Kind, object: &Value, place: &Place) -> Vec<Problem> {
+        let schema = self.0.entry(kind).or_insert_with(|| schema(kind));
+        let reference = reference_as(kind, object);
+        let mut check = Check { schema, object: &reference, place, path: String::new(), problems: Vec::new() };
+        check.value(object, schema);
+        check.problems
+    }
+}
+
+fn schema(kind: Kind) -> Value {
+    match kind {
+        Kind::Namespace => schema_of::<Namespace>(),
+        Kind::Node => schema_of::<Node>(),
+        Kind::Pod => schema_of::<Pod>(),
+        Kind::StatefulSet => schema_of::<StatefulSet>(),
+        Kind::Network => {
+            let mut schema = schema_of::<Namespace>();
+            schema["properties"]["spec"] =
+                serde_json::json!({"type": "object", "properties": {"config": {"type": "string"}}});
+            schema
+        }
+        Kind::IpPool | Kind::ExternalIpPool | Kind::Egress => {
+            // A definition leaves apiVersion, kind and metadata to the API server: every kind has the same.
+            let mut schema = schema_of::<Namespace>();
+            let own = crds::schema(kind);
+            for part in ["spec", "status"] {
+                schema["properties"][part] = own["properties"][part].clone();
+            }
+            schema
+        }
+    }
+}
+
+/// The schema of a type with those of the types in it, which it refers to, under `$defs`.
+fn schema_of<T: JsonSchema>() -> Value {
+    SchemaGenerator::default().into_root_schema_for::<T>().to_value()
+}
+
+/// One object on its way through the schema of its kind.
+struct Check<'a> {
+    /// The whole, which holds what its parts refer to.
+    schema: &'a Value,
+    object: &'a ObjectRef,
+    place: &'a Place,
+    /// Of the value that is looked at.
+    path: String,
+    problems: Vec<Problem>,
+}
+
+impl<'a> Check<'a> {
+    fn value(&mut self, value: &Value, schema: &'a Value) {
+        let schema = match schema["$ref"].as_str() {
+            Some(reference) => self.schema.pointer(reference.trim_start_matches('#')).unwrap_or(&Value::Null),
+            None => schema,
+        };
+        // Quantities and ports. `null` is as good as nothing, whatever the type.
+        let any_scalar = schema["x-kubernetes-int-or-string"] == true && (value.is_number() || value.is_string());
+        if value.is_null() || any_scalar || self.problems.len() == PROBLEMS_MAX {
+            return;
+        }
+        match (schema["type"].as_str(), value) {
+            (Some("object"), Value::Object(fields)) => self.fields(fields, schema),
+            (Some("array"), Value::Array(items)) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.below(|path| push_index(path, index), item, &schema["items"]);
+                }
+            }
+            (Some("string"), Value::String(_))
+            | (Some("boolean"), Value::Bool(_))
+            | (Some("number"), Value::Number(_)) => {}
+            (Some("integer"), Value::Number(number)) if !number.is_f64() => {}
+            (None, _) if schema["x-kubernetes-int-or-string"] != true => {}
+            (expected, _) => {
+                let expected = expected.unwrap_or("a string or a number");
+                let problem = FieldProblem::mistyped(self.object, self.path.as_str(), Some(value), expected);
+                self.problems.push(Problem::Field { place: self.place.clone(), problem: Box::new(problem) });
+            }
+        }
+    }
+
+    fn fields(&mut self, fields: &Map<String, Value>, schema: &'a Value) {
+        let known = schema["properties"].as_object();
+        for (name, value) in fields {
+            match (known.and_then(|known| known.get(name)), schema.get("additionalProperties")) {
+                (Some(field), _) | (None, Some(field)) => self.below(|path| push_field(path, name), value, field),
+                (None, None) => {
+                    // An object without properties holds anything, as `fieldsV1` does.
+                    if let Some(known) = known.filter(|_| self.problems.len() < PROBLEMS_MAX) {
+                        self.unknown(name, known.keys().map(String::as_str));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Looks at a value inside the one that is looked at.
+    fn below(&mut self, step: impl FnOnce(&mut String), value: &Value, schema: &'a Value) {
+        let length = self.path.len();
+        step(&mut self.path);
+        self.value(value, schema);
+        self.path.truncate(length);
+    }
+
+    fn unknown(&mut self, name: &str, known: impl Iterator<Item = &'a str>) {
+        let path_of = |name: &str| {
+            let mut path = self.path.clone();
+            push_field(&mut path, name);
+            path
+        };
+        let problem = Problem::UnknownField {
+            place: self.place.clone(),
+            object: self.object.clone(),
+            field: path_of(name),
+            nearest: nearest(name, known).map(path_of),
+        };
+        self.problems.push(problem);
+    }
+}
+
+#[cfg(test)]
+mod tests;

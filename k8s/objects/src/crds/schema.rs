@@ -1,0 +1,227 @@
+//! Schema fragments and CEL rules shared by several CRDs.
+
+use serde_json::{Value, json};
+
+use super::bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, RANGES_MAX};
+use crate::reasons::ConditionType;
+
+/// What the values of labels match.
+const LABEL_VALUE: &str = "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$";
+
+pub(super) fn object(required: &[&str], properties: Value) -> Value {
+    let mut object = json!({"type": "object"});
+    object["properties"] = properties;
+    if !required.is_empty() {
+        object["required"] = required.into();
+    }
+    object
+}
+
+pub(super) fn array(items: Value) -> Value {
+    let mut array = json!({"type": "array"});
+    array["items"] = items;
+    array
+}
+
+pub(super) fn text() -> Value {
+    json!({"type": "string"})
+}
+
+pub(super) fn integer() -> Value {
+    json!({"type": "integer"})
+}
+
+/// Counts and indexes beyond 32 bits.
+pub(super) fn long() -> Value {
+    json!({"type": "integer", "format": "int64"})
+}
+
+/// The same with a description.
+pub(super) fn described(mut schema: Value, description: &str) -> Value {
+    schema["description"] = description.into();
+    schema
+}
+
+pub(super) fn address() -> Value {
+    json!({"type": "string", "maxLength": ADDRESS_LENGTH_MAX, "oneOf": [{"format": "ipv4"}, {"format": "ipv6"}]})
+}
+
+/// A rule in CEL, and what is said to whoever breaks it.
+pub(super) fn rule(rule: &str, message: &str) -> Value {
+    json!({"rule": rule, "message": message})
+}
+
+/// A label selector.
+pub(super) fn selector() -> Value {
+    let value = json!({"type": "string", "pattern": LABEL_VALUE});
+    let operator = json!({"type": "string", "enum": ["In", "NotIn", "Exists", "DoesNotExist"]});
+    let requirement = object(&[], json!({"key": text(), "operator": operator, "values": array(value.clone())}));
+    object(
+        &[],
+        json!({
+            "matchExpressions": array(requirement),
+            "matchLabels": {"type": "object", "additionalProperties": value},
+        }),
+    )
+}
+
+/// `ipRanges`, with the rules that one range can be held against.
+pub(super) fn ranges() -> Value {
+    let mut range = object(
+        &[],
+        json!({
+            "cidr": {"type": "string", "format": "cidr", "maxLength": CIDR_LENGTH_MAX},
+            "start": address(),
+            "end": address(),
+        }),
+    );
+    range["description"] = "Either cidr, or start and end (both inclusive).".into();
+    range["oneOf"] = json!([{"required": ["cidr"]}, {"required": ["start", "end"]}]);
+    let both = "has(self.start) && has(self.end)";
+    let v4 = "ip(self.start).family() == 4 && ip(self.end).family() == 4";
+    range["x-kubernetes-validations"] = json!([
+        rule(
+            &format!("!({both}) || ip(self.start).family() == ip(self.end).family()"),
+            "start and end must be of the same IP family",
+        ),
+        rule(
+            &format!("!({both} && {v4}) || {} <= {}", v4_number("self.start"), v4_number("self.end")),
+            "start must not be greater than end",
+        ),
+    ]);
+    json!({"type": "array", "maxItems": RANGES_MAX, "items": range})
+}
+
+/// An IPv4 address as a number: CEL cannot order addresses.
+fn v4_number(text: &str) -> String {
+    let octet = |at: u32| format!("int({text}.split('.')[{at}]) * {}", 1_u32 << (24 - 8 * at));
+    format!("({})", [0, 1, 2, 3].map(octet).join(" + "))
+}
+
+/// The rules that a pool's `spec` is held against.
+pub(super) fn pool_rules() -> Value {
+    let family =
+        |range: &str| format!("(has({range}.cidr) ? cidr({range}.cidr).ip().family() : ip({range}.start).family())");
+    let one_family = format!("self.ipRanges.all(r, {} == {})", family("r"), family("self.ipRanges[0]"));
+    // With a prefixLength beyond its family there is no subnet, and `subnetInfo` says so itself.
+    let no_subnet =
+        "!has(self.subnetInfo) || ip(self.subnetInfo.gateway).family() == 4 && self.subnetInfo.prefixLength > 31";
+    let holds = "has(r.cidr) ? s.containsCIDR(r.cidr) : s.containsIP(r.start) && s.containsIP(r.end)";
+    let inside = format!("{no_subnet} || [{}].all(s, self.ipRanges.all(r, {holds}))", subnet());
+    json!([
+        rule(&one_family, "all ranges must be of the same IP family"),
+        rule(&inside, "every range must lie inside the subnet of gateway and prefixLength"),
+    ])
+}
+
+/// The subnet as a CIDR. `string(prefixLength)` would do, but CEL takes the text of a number for one of any length,
+/// which costs more than a rule may.
+fn subnet() -> String {
+    let length = "self.subnetInfo.prefixLength";
+    let digit = |of: &str| format!("'0123456789'.substring({of}, {of} + 1)");
+    let hundreds = format!("({length} >= 100 ? '1' : '')");
+    let tens = format!("({length} >= 10 ? {} : '')", digit(&format!("{length} / 10 % 10")));
+    format!("cidr(self.subnetInfo.gateway + '/' + {hundreds} + {tens} + {})", digit(&format!("{length} % 10")))
+}
+
+/// `subnetInfo`; `fixed`: gateway and prefixLength cannot be changed.
+pub(super) fn subnet_info(fixed: bool) -> Value {
+    let mut gateway = described(address(), "The subnet's gateway. This address is never allocated.");
+    let mut prefix_length = json!({"type": "integer", "minimum": 1, "maximum": 127});
+    if fixed {
+        gateway["x-kubernetes-validations"] = json!([rule("self == oldSelf", "gateway cannot be changed")]);
+        prefix_length["x-kubernetes-validations"] = json!([rule("self == oldSelf", "prefixLength cannot be changed")]);
+    }
+    let vlan = json!({"type": "integer", "minimum": 0, "maximum": 4094});
+    let properties = json!({"gateway": gateway, "prefixLength": prefix_length, "vlan": vlan});
+    let mut info = object(&["gateway", "prefixLength"], properties);
+    info["x-kubernetes-validations"] = json!([rule(
+        "ip(self.gateway).family() == 6 || self.prefixLength <= 31",
+        "prefixLength must be at most 31 with an IPv4 gateway",
+    )]);
+    info
+}
+
+/// `status.usage`.
+pub(super) fn usage() -> Value {
+    let count =
+        |of: &str| described(long(), &format!("{of}. Capped at 2^53 - 1; `holdfast pool` shows the exact number."));
+    object(
+        &[],
+        json!({
+            "total": count("Number of allocatable addresses"),
+            "used": count("Number of allocated or reserved addresses"),
+            "free": count("Number of free addresses"),
+            "largestFreeRun": count("Size of the largest contiguous free block within one range"),
+        }),
+    )
+}
+
+/// `status.conditions`. Like every list of a status it is atomic, which is the default: the bridge writes the status
+/// whole, and nobody else may own an item. If the lists were maps, `managedFields` would name each item, which would
+/// double what a large pool takes in etcd.
+pub(super) fn conditions() -> Value {
+    array(object(
+        &[],
+        json!({
+            "type": text(),
+            "status": text(),
+            "observedGeneration": described(long(), "The metadata.generation that the condition is based on."),
+            "lastTransitionTime": text(),
+            "reason": text(),
+            "message": text(),
+        }),
+    ))
+}
+
+/// `status.holdfast`.
+pub(super) fn holdfast() -> Value {
+    let properties = json!({
+        "cluster": described(text(), "ID of the Holdfast Raft cluster."),
+        "index": described(long(), "Index of the last Raft log entry that changed this status."),
+    });
+    described(object(&[], properties), "The ledger version that this status reflects.")
+}
+
+/// The columns of both kinds of pools. Antrea's come first and in its order, so that scripts find them.
+pub(super) fn pool_columns() -> Value {
+    json!([
+        {
+            "name": "Total", "type": "integer", "jsonPath": ".status.usage.total",
+            "description": "Number of allocatable addresses",
+        },
+        {
+            "name": "Used", "type": "integer", "jsonPath": ".status.usage.used",
+            "description": "Number of allocated or reserved addresses",
+        },
+        age(),
+        {
+            "name": "Free", "type": "integer", "jsonPath": ".status.usage.free",
+            "description": "Number of free addresses",
+        },
+        {
+            "name": "Largest-Free-Run", "type": "integer", "jsonPath": ".status.usage.largestFreeRun",
+            "description": "Size of the largest contiguous block that a StatefulSet can get",
+        },
+        of_condition("Ready", ConditionType::Ready, "status", "Whether the ranges in the spec are in effect"),
+        wide(of_condition("Reason", ConditionType::Ready, "reason", "Reason of the Ready condition")),
+    ])
+}
+
+/// A column that shows a field of a condition.
+pub(super) fn of_condition(name: &str, condition: ConditionType, field: &str, description: &str) -> Value {
+    json!({
+        "name": name, "type": "string", "jsonPath": format!(".status.conditions[?(@.type==\"{condition}\")].{field}"),
+        "description": description,
+    })
+}
+
+/// Leaves a column to `kubectl get -o wide`.
+pub(super) fn wide(mut column: Value) -> Value {
+    column["priority"] = 1.into();
+    column
+}
+
+pub(super) fn age() -> Value {
+    json!({"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"})
+}

@@ -1,0 +1,83 @@
+//! The key of an object in caches and work queues.
+
+use std::fmt;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::row::{PoolId, PoolKind};
+
+use crate::Kind;
+
+/// Names one object. Keys sort by kind, in the order in which objects are proposed to the ledger, then by namespace and
+/// name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Key {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its namespace. It is empty for a cluster-scoped kind.
+    pub namespace: Name,
+    /// Its name.
+    pub name: Name,
+}
+
+impl Key {
+    /// The key of an object of a cluster-scoped kind.
+    pub fn cluster(kind: Kind, name: Name) -> Key {
+        Key { kind, namespace: "".into(), name }
+    }
+
+    /// The key of a pool.
+    pub fn pool(pool: &PoolId) -> Key {
+        let kind = match pool.kind {
+            PoolKind::IpPool => Kind::IpPool,
+            PoolKind::ExternalIpPool => Kind::ExternalIpPool,
+        };
+        Key::cluster(kind, pool.name.clone())
+    }
+
+    /// The key of a Pod.
+    pub fn pod(namespace: &Name, name: &Name) -> Key {
+        Key { kind: Kind::Pod, namespace: namespace.clone(), name: name.clone() }
+    }
+
+    /// The key of the StatefulSet that has a reservation.
+    pub fn stateful_set(id: &StatefulSetId) -> Key {
+        Key { kind: Kind::StatefulSet, namespace: id.namespace.clone(), name: id.set_name().into() }
+    }
+
+    /// The key of an object that the ledger records.
+    pub fn of(object: &ObjectId) -> Key {
+        match object {
+            ObjectId::Pool(pool) => Key::pool(pool),
+            ObjectId::Reservation(id) => Key::stateful_set(id),
+            ObjectId::Egress(name) => Key::cluster(Kind::Egress, name.clone()),
+            ObjectId::Node(name) => Key::cluster(Kind::Node, name.clone()),
+            ObjectId::Pod(namespace, name) => Key::pod(namespace, name),
+        }
+    }
+
+    /// The object, as the ledger records it. The ledger records no Namespaces and no networks.
+    pub fn object(&self) -> Option<ObjectId> {
+        let (namespace, name) = (self.namespace.clone(), self.name.clone());
+        Some(match self.kind {
+            Kind::Namespace | Kind::Network => return None,
+            Kind::IpPool => ObjectId::Pool(PoolId { kind: PoolKind::IpPool, name }),
+            Kind::ExternalIpPool => ObjectId::Pool(PoolId { kind: PoolKind::ExternalIpPool, name }),
+            Kind::Node => ObjectId::Node(name),
+            Kind::Pod => ObjectId::Pod(namespace, name),
+            Kind::StatefulSet => ObjectId::Reservation(StatefulSetId { namespace, name }),
+            Kind::Egress => ObjectId::Egress(name),
+        })
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.kind.name())?;
+        if self.namespace.is_empty() {
+            write!(f, " {}", self.name)
+        } else {
+            write!(f, " {}/{}", self.namespace, self.name)
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! `v1` Node.
+
+use holdfast_statemachine::Name;
+use jiff::Timestamp;
+use serde::Deserialize;
+
+use super::ObjectMeta;
+use super::metadata::null_is_default;
+
+/// A Node.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Node {
+    /// Metadata.
+    pub metadata: ObjectMeta,
+    /// What is wanted.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub spec: NodeSpec,
+    /// What the kubelet and the node controller report.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub status: NodeStatus,
+}
+
+impl Node {
+    /// The annotations with the addresses that Calico has detected for the Node.
+    pub const CALICO_ADDRESSES: [&str; 2] = ["projectcalico.org/IPv4Address", "projectcalico.org/IPv6Address"];
+}
+
+/// `spec` of a Node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct NodeSpec {
+    /// Taints.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub taints: Vec<Taint>,
+    /// Whether it is cordoned.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub unschedulable: bool,
+    /// The networks of its Pods, if Kubernetes allots them.
+    #[serde(default, rename = "podCIDRs", deserialize_with = "null_is_default")]
+    pub pod_cidrs: Vec<Name>,
+}
+
+/// One taint of a Node.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Taint {
+    /// Its key.
+    pub key: Name,
+}
+
+/// `status` of a Node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct NodeStatus {
+    /// Conditions.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub conditions: Vec<NodeCondition>,
+    /// Its addresses and host names.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub addresses: Vec<NodeAddress>,
+}
+
+/// One item of `status.addresses`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct NodeAddress {
+    /// `InternalIP`, `ExternalIP`, `Hostname`, ...
+    #[serde(default, rename = "type")]
+    pub kind: Name,
+    /// The address or the name.
+    #[serde(default)]
+    pub address: Name,
+}
+
+/// One condition of a Node.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct NodeCondition {
+    /// `Ready`, ...
+    #[serde(rename = "type")]
+    pub kind: Name,
+    /// `True`, `False` or `Unknown`.
+    pub status: Name,
+    /// When `status` last changed.
+    #[serde(default, rename = "lastTransitionTime")]
+    pub since: Option<Timestamp>,
+    /// Why it has this status, for people.
+    #[serde(default, deserialize_with = "null_is_default")]
+    pub message: Name,
+}

@@ -1,0 +1,248 @@
+//! Detects whether antrea-controller is running, and whether it would write the same objects as Holdfast.
+//!
+//! antrea-controller also computes network policies for Antrea's agents. It may therefore run alongside mode
+//! `standalone` if the feature gates that make it write pools and Egresses are disabled.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use holdfast_k8s_client::{cause, or_absent};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::{Api, Client, Resource, ResourceExt};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// Antrea's controller is at work if its last heartbeat is younger than this. It sends one a minute.
+const HEARTBEAT_MAX: SignedDuration = SignedDuration::from_mins(5);
+/// The ConfigMap with the configurations of Antrea's controller and agents.
+pub const CONFIG: &str = "antrea-config";
+/// The Namespace of Antrea, if its controller does not say.
+pub const NAMESPACE: &str = "kube-system";
+/// With one of these features antrea-controller gives addresses of pools, or writes the status of pools.
+pub const OF_CONTROLLER: [&str; 3] = ["AntreaIPAM", "Egress", "ServiceExternalIP"];
+/// With one of these features Antrea's agents write pools or Egresses.
+pub const OF_AGENTS: [&str; 2] = ["AntreaIPAM", "Egress"];
+
+/// Antrea's controller, as its own object `AntreaControllerInfo` says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AntreaController {
+    /// Its last heartbeat.
+    pub heartbeat: Timestamp,
+    /// Its Namespace.
+    pub namespace: String,
+    /// Its Pod.
+    pod: String,
+}
+
+/// What Antrea's ConfigMap says of its controller and agents.
+#[derive(Debug)]
+pub struct AntreaConfig {
+    /// The features of the controller that are given, and whether they are on.
+    pub controller: Component,
+    /// Those of the agents.
+    pub agents: Component,
+    /// When somebody last changed it, in seconds since 1970.
+    changed: Option<i64>,
+}
+
+/// The configuration of one component of Antrea.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Component {
+    /// Features that are given. The others have the default of Antrea's release.
+    #[serde(default)]
+    feature_gates: Option<BTreeMap<String, bool>>,
+    /// Whether Pods are bridged into the Nodes' network, with addresses from IPPools.
+    #[serde(default)]
+    pub enable_bridging_mode: Option<bool>,
+}
+
+impl Component {
+    /// Whether a feature is on. `None` if that depends on Antrea's release.
+    pub fn has(&self, feature: &str) -> Option<bool> {
+        self.feature_gates.as_ref()?.get(feature).copied()
+    }
+
+    /// Those of these features that are not turned off expressly.
+    pub fn not_off(&self, features: &[&'static str]) -> Vec<&'static str> {
+        features.iter().copied().filter(|feature| self.has(feature) != Some(false)).collect()
+    }
+}
+
+/// Whether API discovery lists a resource.
+async fn is_served(client: &Client, resource: &ApiResource) -> Result<bool, kube::Error> {
+    match client.list_api_group_resources(&resource.api_version).await {
+        Ok(served) => Ok(served.resources.iter().any(|it| it.name == resource.plural)),
+        // A group without CRDs gets the same plain 404 that a proxy might send, so only the list of groups can tell.
+        Err(error) => {
+            let groups = client.list_api_groups().await?.groups;
+            let mut versions = groups.iter().flat_map(|group| &group.versions);
+            if versions.any(|it| it.group_version == resource.api_version) { Err(error) } else { Ok(false) }
+        }
+    }
+}
+
+impl AntreaController {
+    /// Antrea's controller. `None` if it has never run here.
+    pub async fn find(client: &Client) -> Result<Option<AntreaController>, kube::Error> {
+        let kind = GroupVersionKind::gvk("crd.antrea.io", "v1beta1", "AntreaControllerInfo");
+        let resource = ApiResource::from_gvk_with_plural(&kind, "antreacontrollerinfos");
+        let infos = Api::<DynamicObject>::all_with(client.clone(), &resource);
+        let name = "antrea-controller";
+        match or_absent::<DynamicObject, _>(infos.get(name).await, &resource, name) {
+            Ok(info) => Ok(info.ok().and_then(|info| AntreaController::of(&info))),
+            Err(error) => {
+                // Where Antrea never was, its kind is not defined. No answer about an object can prove that.
+                if is_served(client, &resource).await? { Err(error) } else { Ok(None) }
+            }
+        }
+    }
+
+    fn of(info: &DynamicObject) -> Option<AntreaController> {
+        let conditions = info.data.get("controllerConditions")?.as_array()?;
+        let times = conditions.iter().filter_map(|it| it.get("lastHeartbeatTime")?.as_str()?.parse().ok());
+        let of_pod = |field: &str| Some(info.data.get("podRef")?.get(field)?.as_str()?.to_owned());
+        Some(AntreaController {
+            heartbeat: times.max()?,
+            namespace: of_pod("namespace").unwrap_or_else(|| NAMESPACE.to_owned()),
+            pod: of_pod("name").unwrap_or_default(),
+        })
+    }
+
+    /// Whether it has sent a heartbeat lately.
+    pub fn is_at_work(&self) -> bool {
+        Timestamp::now().duration_since(self.heartbeat) < HEARTBEAT_MAX
+    }
+
+    /// Why it may write pools or Egresses. `None` if it certainly writes none.
+    pub async fn may_write(&self, client: &Client) -> Result<Option<String>, kube::Error> {
+        let config = match AntreaConfig::read(client, &self.namespace).await? {
+            Ok(config) => config,
+            Err(why) => return Ok(Some(why)),
+        };
+        let on = config.controller.not_off(&OF_CONTROLLER);
+        if !on.is_empty() {
+            return Ok(Some(format!("its feature gates {} are not disabled", on.join(", "))));
+        }
+        if self.pod.is_empty() {
+            return Ok(Some("it does not report its Pod name".to_owned()));
+        }
+        Ok(match known::<Pod>(client, &self.namespace, &self.pod).await? {
+            Ok(pod) if config.is_known_to(&pod) => None,
+            Ok(_) => Some(format!("its Pod {} has not restarted since its configuration changed", self.pod)),
+            Err(why) => Some(why),
+        })
+    }
+}
+
+impl AntreaConfig {
+    /// Whether a Pod of Antrea runs with this configuration. It reads the configuration once, when it starts.
+    pub fn is_known_to(&self, pod: &Pod) -> bool {
+        pod.metadata.creation_timestamp.as_ref().map(|at| at.0.as_second()) >= self.changed
+    }
+
+    /// Reads Antrea's configuration, or says why it cannot be known.
+    pub async fn read(client: &Client, namespace: &str) -> Result<Result<AntreaConfig, String>, kube::Error> {
+        let config = match known::<ConfigMap>(client, namespace, CONFIG).await? {
+            Ok(config) => config,
+            Err(why) => return Ok(Err(why)),
+        };
+        let component = |file: &str| -> Result<Component, String> {
+            let text = config.data.as_ref().and_then(|data| data.get(file));
+            let text = text.ok_or_else(|| format!("ConfigMap {namespace}/{CONFIG} has no {file}"))?;
+            serde_saphyr::from_str(text).map_err(|error| format!("failed to parse {file}: {error}"))
+        };
+        let is_of_data = |it: &&ManagedFieldsEntry| it.fields_v1.as_ref().is_none_or(|it| it.0.get("f:data").is_some());
+        let writers = config.managed_fields().iter().filter(is_of_data);
+        let changed = writers.filter_map(|it| it.time.as_ref()).map(|at| at.0.as_second()).max();
+        let read = || {
+            let (controller, agents) = (component("antrea-controller.conf")?, component("antrea-agent.conf")?);
+            Ok(AntreaConfig { controller, agents, changed })
+        };
+        Ok(read())
+    }
+}
+
+/// An object, or why nothing is known of it: there is none, or it may not be read.
+async fn known<K>(client: &Client, namespace: &str, name: &str) -> Result<Result<K, String>, kube::Error>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+{
+    let answer = Api::<K>::namespaced(client.clone(), namespace).get(name).await;
+    match or_absent::<K, _>(answer, &(), name) {
+        Ok(Ok(object)) => Ok(Ok(object)),
+        Ok(Err(_)) => Ok(Err(format!("{} {namespace}/{name} not found", K::kind(&())))),
+        Err(error @ kube::Error::Api(_)) => Ok(Err(cause(&error))),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_fake_api as fake_api;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn antrea_is_absent_only_if_it_has_no_heartbeat_or_its_kind_is_not_defined() {
+        let server = fake_api::Api::new();
+        let define = |resource: &str| {
+            let resource = json!({"name": resource, "singularName": "", "namespaced": false, "kind": "", "verbs": []});
+            let list = json!({"groupVersion": "crd.antrea.io/v1beta1", "resources": [resource]});
+            server.put("/apis/crd.antrea.io/v1beta1", |there| *there = list);
+        };
+        define("antreacontrollerinfos");
+        assert_eq!(AntreaController::find(&server.client()).await.expect("there is none"), None);
+        server.hide("antreacontrollerinfos", "404 page not found");
+        assert!(AntreaController::find(&server.client()).await.is_err());
+        define("egresses");
+        assert_eq!(AntreaController::find(&server.client()).await.expect("there is none"), None);
+    }
+
+    /// Why a controller may write that has this configuration, which was changed at 10:00, and a Pod of this time.
+    async fn may_write(config: Option<&str>, pod: &str) -> Option<String> {
+        let server = fake_api::Api::new();
+        let namespace = "/api/v1/namespaces/antrea";
+        if let Some(config) = config {
+            server.put(&format!("{namespace}/configmaps/{CONFIG}"), |it| {
+                *it = json!({
+                    "metadata": {
+                        "name": CONFIG,
+                        "managedFields": [{"manager": "kubectl", "time": "2026-11-30T10:00:00Z"}],
+                    },
+                    "data": {"antrea-controller.conf": config, "antrea-agent.conf": "apiPort: 10350"},
+                });
+            });
+        }
+        server.put(&format!("{namespace}/pods/one"), |it| {
+            *it = json!({"metadata": {"name": "one", "creationTimestamp": pod}});
+        });
+        let heartbeat = Timestamp::now();
+        let controller = AntreaController { heartbeat, namespace: "antrea".to_owned(), pod: "one".to_owned() };
+        controller.may_write(&server.client()).await.expect("the API server answers")
+    }
+
+    #[tokio::test]
+    async fn a_controller_writes_nothing_only_if_it_started_with_all_its_features_off() {
+        let off = "featureGates:\n  AntreaIPAM: false\n  Egress: false\n  ServiceExternalIP: false\napiPort: 10349\n";
+        assert_eq!(may_write(Some(off), "2026-11-30T10:00:01Z").await, None);
+        let why = may_write(Some(off), "2026-11-30T09:59:59Z").await.expect("it may write");
+        assert!(why.contains("has not restarted"), "{why}");
+        let why = may_write(None, "2026-11-30T10:00:01Z").await.expect("it may write");
+        assert!(why.contains("ConfigMap antrea/antrea-config not found"), "{why}");
+        for (left, config) in [
+            ("Egress", off.replace("Egress: false", "Egress: true")),
+            // The default of Antrea's release is not known here.
+            ("ServiceExternalIP", off.replace("  ServiceExternalIP: false\n", "#  ServiceExternalIP: true\n")),
+            ("AntreaIPAM, Egress, ServiceExternalIP", "featureGates:\n".to_owned()),
+        ] {
+            let why = may_write(Some(&config), "2026-11-30T10:00:01Z").await;
+            assert_eq!(why, Some(format!("its feature gates {left} are not disabled")));
+        }
+    }
+}

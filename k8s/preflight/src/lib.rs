@@ -1,0 +1,77 @@
+//! Checks that a cluster meets Holdfast's requirements, and names the remedy where it does not. Read-only.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `finding` | the result of one check, with its remedy |
+//! | `check` | whether a finding is a failure or a warning |
+//! | `plan` | the settings of the planned install |
+//! | [`group_lease`] | finds the installation that holds the Lease |
+//! | [`antrea_controller`] | detects a conflicting antrea-controller |
+//! | `server` | the Kubernetes version, and whether another installation holds the Lease |
+//! | `definitions` | the installed CRDs and their stored versions |
+//! | `antrea` | conflicts with Antrea's controller and agents |
+//! | `webhooks` | admission webhooks that would reject pools and Egresses |
+//! | `api_services` | unavailable aggregated APIs |
+//! | `rights` | the account's RBAC permissions |
+//! | `bgp` | the BGPPolicy CRD, and the permissions for it |
+//! | `storage` | storage classes and volumes |
+//! | `nodes` | schedulable Nodes, kernels and container runtimes |
+//! | `cni` | CNI modes that bypass netfilter, and the settings for each CNI |
+
+mod antrea;
+pub mod antrea_controller;
+mod api_services;
+mod bgp;
+mod check;
+mod cni;
+mod definitions;
+mod finding;
+pub mod group_lease;
+mod nodes;
+mod plan;
+mod rights;
+mod server;
+mod storage;
+mod webhooks;
+
+use holdfast_statemachine::adopt::Mode;
+use kube::Client;
+
+pub use check::Check;
+pub use finding::Finding;
+pub use plan::{Plan, Storage};
+
+/// Checks what the mode needs of the Kubernetes API. `cluster`: the ID of the controller that may serve it already.
+pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Vec<Finding> {
+    Box::pin(api(client, mode, cluster, false)).await
+}
+
+/// Checks the same as [`preflight`], and then what the install of `plan` needs of the cluster.
+///
+/// With a `cluster` the replicas run already, so storage and scheduling can only be warnings.
+pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &Plan) -> Vec<Check> {
+    let is_new = cluster.is_none();
+    let (api, mut storage, nodes, cni, service_cidrs, bgp) = tokio::join!(
+        api(client, mode, cluster, plan.installs_crds),
+        storage::check(client, plan),
+        nodes::check(client, plan, is_new),
+        cni::check(client, plan.egress_gateway),
+        async { if plan.egress_gateway { server::service_cidrs(client).await } else { None } },
+        Box::pin(bgp::check(client, plan)),
+    );
+    storage.required &= is_new;
+    api.into_iter().map(Check::from).chain([storage]).chain(nodes).chain(cni).chain(service_cidrs).chain(bgp).collect()
+}
+
+async fn api(client: &Client, mode: Mode, cluster: Option<&str>, installs_crds: bool) -> Vec<Finding> {
+    let (version, group, definitions, antrea, webhooks, api_services, rights) = tokio::join!(
+        server::version(client),
+        server::group(client, cluster),
+        definitions::check(client, mode, installs_crds),
+        antrea::check(client, mode),
+        webhooks::check(client, mode),
+        api_services::check(client),
+        rights::check(client, mode),
+    );
+    [vec![version, group], definitions, antrea, webhooks, api_services, vec![rights]].concat()
+}

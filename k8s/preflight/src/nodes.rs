@@ -1,0 +1,177 @@
+//! Checks that enough Nodes are schedulable, and their kernel and container runtime versions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_k8s_client::list_all;
+use k8s_openapi::api::core::v1::{Node, NodeSystemInfo};
+use kube::{Api, Client, ResourceExt};
+
+use super::check::Check;
+use super::finding::Finding;
+use super::plan::{Plan, Storage};
+
+/// The oldest Linux that the Egress gateway supports. Its fence needs the netdev egress hook, which 5.15 lacks.
+const GATEWAY_KERNEL: (u32, u32) = (5, 18);
+/// The build of RHEL 9.4's kernel. That of 9.2 has the hook, but not the fixes to nftables that `egress/FENCING.md` needs.
+const GATEWAY_RHEL_9_BUILD: u32 = 427;
+/// The first containerd that runs networks of `cniVersion` 1.0.0, and the first that runs 1.1.0.
+const CONTAINERD_CNI_1_0: (u32, u32) = (1, 6);
+const CONTAINERD_CNI_1_1: (u32, u32) = (2, 0);
+/// The taints of a Node without a Pod network, which `hostNetwork` tolerates.
+const NO_NETWORK: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/network-unavailable"];
+/// The most Nodes or versions that one finding names.
+const NAMED_MAX: usize = 5;
+
+/// What is kept of a Node.
+struct Summary {
+    name: String,
+    /// Why no replica can be scheduled there.
+    obstacle: Option<String>,
+    /// Its versions, if an agent would run there.
+    system: Option<NodeSystemInfo>,
+}
+
+/// Looks at every Node. `is_new`: whether the replicas have yet to be scheduled.
+pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
+    let summary = |node: &Node| {
+        let system = node.status.as_ref().and_then(|status| status.node_info.clone());
+        let system = system.filter(|_| is_linux(node) && is_selected(node, &plan.agent_node_selector));
+        [Summary { name: node.name_any(), obstacle: obstacle(node, plan), system }]
+    };
+    match list_all(&Api::<Node>::all(client.clone()), summary).await {
+        Ok(nodes) => vec![Check::new(scheduling(&nodes, plan), is_new), kernels(&nodes, plan), runtimes(&nodes, plan)],
+        Err(error) => vec![Check::new(Finding::unknown("Nodes", &error), plan.egress_gateway)],
+    }
+}
+
+fn is_linux(node: &Node) -> bool {
+    node.labels().get("kubernetes.io/os").is_none_or(|os| os == "linux")
+}
+
+fn is_selected(node: &Node, selector: &BTreeMap<String, String>) -> bool {
+    selector.iter().all(|(key, value)| node.labels().get(key) == Some(value))
+}
+
+/// As for the scheduler, a Node's conditions count only by their taints.
+fn obstacle(node: &Node, plan: &Plan) -> Option<String> {
+    let host_network = plan.host_network || (plan.ipam && plan.storage == Storage::Local);
+    let is_tolerated = |key: &String| plan.tolerations.contains(key) || (host_network && NO_NETWORK.contains(&&**key));
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    if !is_linux(node) {
+        Some("does not run Linux".to_owned())
+    } else if !is_selected(node, &plan.node_selector) {
+        Some("does not match the nodeSelector".to_owned())
+    } else if node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)) {
+        Some("is cordoned".to_owned())
+    } else {
+        let taint = taints.find(|taint| taint.effect != "PreferNoSchedule" && !is_tolerated(&taint.key))?;
+        Some(format!("has the taint {}", taint.key))
+    }
+}
+
+fn scheduling(nodes: &[Summary], plan: &Plan) -> Finding {
+    let about = "Nodes";
+    let obstacles: Vec<_> =
+        nodes.iter().filter_map(|it| Some(format!("{} {}", it.name, it.obstacle.as_ref()?))).collect();
+    let schedulable = nodes.len() - obstacles.len();
+    let found = format!("{schedulable} of {} are schedulable, and the replicas need {}", nodes.len(), plan.replicas);
+    if schedulable >= plan.replicas {
+        return Finding::fit(about, found);
+    }
+    let has = |text: &str| obstacles.iter().any(|obstacle| obstacle.contains(text));
+    let remedies = [
+        (true, "add Nodes, or uncordon them"),
+        (has(" the taint "), "or tolerate a taint with the chart value pod.tolerations (check it with --tolerate KEY)"),
+        (NO_NETWORK.into_iter().any(has), "or, if there is no Pod network yet, set hostNetwork=true (--host-network)"),
+        (schedulable > 0, "or set replicas=1 (--replicas 1), which is not highly available"),
+    ];
+    let todo: Vec<_> = remedies.into_iter().filter_map(|(applies, remedy)| applies.then_some(remedy)).collect();
+    let found = if obstacles.is_empty() { found } else { format!("{found}: {}", some_of(&obstacles)) };
+    Finding::unfit(about, found, todo.join(",\n"))
+}
+
+fn kernels(nodes: &[Summary], plan: &Plan) -> Check {
+    let about = "kernels";
+    let versions = Versions::of(nodes, |system| &system.kernel_version);
+    let unsupported = versions.that(|version| !supports_gateway(version));
+    if unsupported.is_empty() {
+        return Finding::fit(about, versions.distinct()).into();
+    }
+    let (major, minor) = GATEWAY_KERNEL;
+    let found = format!(
+        "the Egress gateway needs Linux {major}.{minor} or the kernel of RHEL 9.4 (5.14.0-{GATEWAY_RHEL_9_BUILD}), but {}",
+        some_of(&unsupported)
+    );
+    Check::new(Finding::unfit(about, found, upgrade("kernels")), plan.egress_gateway)
+}
+
+/// Whether a kernel is known to have the gateway's features. Rocky, Alma and RHCOS number their builds as RHEL does.
+fn supports_gateway(version: &str) -> bool {
+    match version.strip_prefix("5.14.0-").filter(|release| release.contains(".el9")) {
+        Some(release) => release.split('.').next().and_then(|build| build.parse().ok()) >= Some(GATEWAY_RHEL_9_BUILD),
+        None => parse_version(version) >= Some(GATEWAY_KERNEL),
+    }
+}
+
+fn runtimes(nodes: &[Summary], plan: &Plan) -> Check {
+    let about = "container runtimes";
+    let versions = Versions::of(nodes, |system| &system.container_runtime_version);
+    let before = |first| versions.that(|it| it.strip_prefix("containerd://").is_some_and(|it| is_older(it, first)));
+    let (without_1_0, without_1_1) = (before(CONTAINERD_CNI_1_0), before(CONTAINERD_CNI_1_1));
+    if !without_1_0.is_empty() {
+        let (major, minor) = CONTAINERD_CNI_1_0;
+        let found = format!("IPAM needs containerd {major}.{minor}, but {}", some_of(&without_1_0));
+        Check::new(Finding::unfit(about, found, upgrade("runtimes")), plan.ipam)
+    } else if plan.ipam && !without_1_1.is_empty() {
+        let (major, minor) = CONTAINERD_CNI_1_1;
+        let found = format!("cniVersion 1.1.0 needs containerd {major}.{minor}, but {}", some_of(&without_1_1));
+        Check::new(Finding::unfit(about, found, "use cniVersion 1.0.0 in the chart value agent.networks"), false)
+    } else {
+        Finding::fit(about, versions.distinct()).into()
+    }
+}
+
+fn upgrade(what: &str) -> String {
+    format!(
+        "upgrade these {what},\n\
+         or keep the agents off their Nodes with the chart value agent.pod.nodeSelector (--agent-node-selector)"
+    )
+}
+
+/// The name of each Node that would run an agent, with the version of one of its components.
+struct Versions<'a>(Vec<(&'a str, &'a str)>);
+
+impl<'a> Versions<'a> {
+    fn of(nodes: &'a [Summary], component: fn(&NodeSystemInfo) -> &String) -> Versions<'a> {
+        let all = nodes.iter().filter_map(|node| Some((node.name.as_str(), component(node.system.as_ref()?).as_str())));
+        Versions(all.filter(|(_, version)| !version.is_empty()).collect())
+    }
+
+    fn that(&self, matches: impl Fn(&str) -> bool) -> Vec<String> {
+        let matching = self.0.iter().filter(|(_, version)| matches(version));
+        matching.map(|(node, version)| format!("{node} has {version}")).collect()
+    }
+
+    fn distinct(&self) -> String {
+        let versions: BTreeSet<String> = self.0.iter().map(|(_, version)| (*version).to_owned()).collect();
+        if versions.is_empty() { "no Node reports a version".to_owned() } else { some_of(&Vec::from_iter(versions)) }
+    }
+}
+
+/// A version that cannot be parsed is not older.
+fn is_older(version: &str, than: (u32, u32)) -> bool {
+    parse_version(version).is_some_and(|it| it < than)
+}
+
+/// The first two numbers of a version such as `5.15.0-91-generic`.
+fn parse_version(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit()).map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+fn some_of(items: &[String]) -> String {
+    match items.split_at_checked(NAMED_MAX) {
+        Some((named, rest)) if !rest.is_empty() => format!("{}, and {} more", named.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}

@@ -1,0 +1,118 @@
+//! Checks the account's RBAC permissions against the roles in `deploy/`.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_k8s_client::answered;
+use holdfast_statemachine::adopt::Mode;
+use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
+use k8s_openapi::api::rbac::v1::PolicyRule;
+use kube::api::PostParams;
+use kube::{Api, Client};
+use serde_json::Value;
+
+use super::finding::Finding;
+
+const STANDALONE: &str = include_str!("../../../deploy/standalone/rbac.yaml");
+const ANTREA: &str = include_str!("../../../deploy/antrea/rbac.yaml");
+/// How many questions wait for their answers at a time.
+const AT_A_TIME: usize = 8;
+/// The most missing rights that are named.
+const NAMED_MAX: usize = 8;
+
+/// Asks for each right that the mode needs whether this account has it.
+pub async fn check(client: &Client, mode: Mode) -> Finding {
+    let file = match mode {
+        Mode::Standalone => "deploy/standalone/rbac.yaml",
+        Mode::Antrea => "deploy/antrea/rbac.yaml",
+    };
+    ask(client, "rights of this account", needed(mode), file).await
+}
+
+/// Asks for each of these rights, which `file` grants.
+pub async fn ask(client: &Client, about: &str, needed: Vec<ResourceAttributes>, file: &str) -> Finding {
+    let total = needed.len();
+    let asked = stream::iter(needed).map(|right| async move { Ok((is_granted(client, &right).await?, right)) });
+    let answers: Result<Vec<(bool, ResourceAttributes)>, String> = asked.buffered(AT_A_TIME).try_collect().await;
+    let missing: Vec<String> = match answers {
+        Ok(answers) => answers.iter().filter(|(granted, _)| !granted).map(|(_, right)| text(right)).collect(),
+        Err(error) => return Finding::unknown(about, &error),
+    };
+    if missing.is_empty() {
+        return Finding::fit(about, format!("all {total} required RBAC permissions are granted"));
+    }
+    let unnamed = missing.len().saturating_sub(NAMED_MAX);
+    let rest = (unnamed > 0).then(|| format!("and {unnamed} more"));
+    let named: Vec<String> = missing.into_iter().take(NAMED_MAX).chain(rest).collect();
+    let todo =
+        format!("apply your installation's manifests with kubectl, or grant this account the permissions in {file}");
+    Finding::unfit(about, format!("missing RBAC permissions: {}", named.join(", ")), todo)
+}
+
+async fn is_granted(client: &Client, right: &ResourceAttributes) -> Result<bool, String> {
+    let spec = SelfSubjectAccessReviewSpec { resource_attributes: Some(right.clone()), ..Default::default() };
+    let review = SelfSubjectAccessReview { spec, ..Default::default() };
+    let reviews = Api::<SelfSubjectAccessReview>::all(client.clone());
+    let answer = answered(reviews.create(&PostParams::default(), &review)).await?;
+    Ok(answer.status.is_some_and(|status| status.allowed))
+}
+
+/// The rights that the mode's manifest grants.
+fn needed(mode: Mode) -> Vec<ResourceAttributes> {
+    let manifest = match mode {
+        Mode::Standalone => STANDALONE,
+        Mode::Antrea => ANTREA,
+    };
+    granted(manifest, "ClusterRole")
+}
+
+/// The rights of a manifest's first `ClusterRole` or `Role`.
+pub fn granted(manifest: &str, kind: &str) -> Vec<ResourceAttributes> {
+    let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).expect("a test reads our own manifest");
+    let role = objects.into_iter().find(|object| object["kind"] == kind).unwrap_or_default();
+    let rules: Vec<PolicyRule> = serde_json::from_value(role["rules"].clone()).expect("a test reads our own manifest");
+    rules.iter().flat_map(of_rule).collect()
+}
+
+fn of_rule(rule: &PolicyRule) -> Vec<ResourceAttributes> {
+    let names: Vec<Option<&String>> = match &rule.resource_names {
+        Some(names) => names.iter().map(Some).collect(),
+        None => vec![None],
+    };
+    let mut rights = Vec::new();
+    for group in rule.api_groups.iter().flatten() {
+        for resource in rule.resources.iter().flatten() {
+            let (resource, part) =
+                resource.split_once('/').map_or((&**resource, None), |(one, part)| (one, Some(part)));
+            let right = |verb: &String, name: Option<&String>| ResourceAttributes {
+                group: Some(group.clone()),
+                resource: Some(resource.to_owned()),
+                subresource: part.map(str::to_owned),
+                verb: Some(verb.clone()),
+                name: name.cloned(),
+                ..ResourceAttributes::default()
+            };
+            rights.extend(rule.verbs.iter().flat_map(|verb| names.iter().map(move |name| right(verb, *name))));
+        }
+    }
+    rights
+}
+
+/// A right for people: `update ippools/status`.
+fn text(right: &ResourceAttributes) -> String {
+    let verb = right.verb.as_deref().unwrap_or_default();
+    let resource = right.resource.as_deref().unwrap_or_default();
+    let part = right.subresource.as_ref().map_or(String::new(), |part| format!("/{part}"));
+    let name = right.name.as_ref().map_or(String::new(), |name| format!(" {name}"));
+    format!("{verb} {resource}{part}{name}")
+}
+
+#[test]
+fn the_rights_are_those_of_the_manifests() {
+    let texts = |mode| needed(mode).iter().map(text).collect::<Vec<_>>();
+    let (standalone, antrea) = (texts(Mode::Standalone), texts(Mode::Antrea));
+    for right in
+        ["update ippools/status", "create leases holdfast", "get customresourcedefinitions ippools.crd.antrea.io"]
+    {
+        assert!(standalone.iter().any(|it| it == right) && antrea.iter().any(|it| it == right), "{right}: {antrea:#?}");
+    }
+    assert!(standalone.iter().any(|it| it == "patch egresses") && !antrea.iter().any(|it| it == "patch egresses"));
+}

@@ -1,0 +1,184 @@
+//! Checks for admission webhooks that would reject pools and Egresses.
+
+use holdfast_k8s_client::answered;
+use holdfast_statemachine::adopt::Mode;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
+use kube::{Api, Client, ResourceExt};
+use serde::Deserialize;
+
+use super::finding::Finding;
+
+/// The kinds of configurations of webhooks, with their plurals.
+const KINDS: [(&str, &str); 2] = [
+    ("ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
+    ("MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
+];
+/// The resources that Holdfast or its users write.
+const RESOURCES: [&str; 3] = ["ippools", "externalippools", "egresses"];
+/// The group of these resources.
+const GROUP: &str = "crd.antrea.io";
+
+/// One webhook of either kind of configuration.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Webhook {
+    name: String,
+    client_config: ClientConfig,
+    #[serde(default)]
+    rules: Vec<Rule>,
+    /// `Fail` if it is not given.
+    failure_policy: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ClientConfig {
+    /// Not given if the webhook has a URL.
+    service: Option<Service>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Service {
+    namespace: String,
+    name: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Rule {
+    #[serde(default)]
+    api_groups: Vec<String>,
+    #[serde(default)]
+    resources: Vec<String>,
+}
+
+impl Rule {
+    /// Whether it matches pools or Egresses, or their status.
+    fn matches(&self) -> bool {
+        let of_group = self.api_groups.iter().any(|group| group == "*" || group == GROUP);
+        let is_ours = |resource: &String| {
+            let resource = resource.split('/').next().unwrap_or_default();
+            resource == "*" || RESOURCES.contains(&resource)
+        };
+        of_group && self.resources.iter().any(is_ours)
+    }
+}
+
+/// Looks at every webhook that is asked about pools or Egresses.
+pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (kind, plural) in KINDS {
+        match asked(client, kind, plural).await {
+            Ok(webhooks) => {
+                for (configuration, webhook) in webhooks {
+                    let is_served = match &webhook.client_config.service {
+                        None => Ok(true),
+                        Some(service) => has_endpoints(client, service).await,
+                    };
+                    findings.push(judge(&configuration, &webhook, mode, is_served));
+                }
+            }
+            Err(error) => findings.push(Finding::unknown(plural, &error)),
+        }
+    }
+    if findings.is_empty() {
+        vec![Finding::fit("webhooks", "no admission webhook applies to pools or Egresses")]
+    } else {
+        findings
+    }
+}
+
+/// The webhooks of a kind that are asked about pools or Egresses, each with its configuration as kubectl names it.
+async fn asked(client: &Client, kind: &str, plural: &str) -> Result<Vec<(String, Webhook)>, String> {
+    let group = GroupVersionKind::gvk("admissionregistration.k8s.io", "v1", kind);
+    let all = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk_with_plural(&group, plural));
+    let mut asked = Vec::new();
+    for configuration in answered(all.list(&ListParams::default())).await? {
+        let name = format!("{} {}", kind.to_lowercase(), configuration.name_any());
+        let Some(webhooks) = configuration.data.get("webhooks") else { continue };
+        let webhooks = Vec::<Webhook>::deserialize(webhooks).map_err(|error| format!("{name}: {error}"))?;
+        let of_ours = webhooks.into_iter().filter(|webhook| webhook.rules.iter().any(Rule::matches));
+        asked.extend(of_ours.map(|webhook| (name.clone(), webhook)));
+    }
+    Ok(asked)
+}
+
+/// Whether a Service has an endpoint that is ready.
+async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, String> {
+    let slices = Api::<EndpointSlice>::namespaced(client.clone(), &service.namespace);
+    let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={}", service.name));
+    let slices = answered(slices.list(&of_service)).await?;
+    let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    // An endpoint that does not say is ready.
+    Ok(endpoints.any(|it| it.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false)))
+}
+
+/// `configuration`: the webhook's configuration, as kubectl names it. `is_served`: whether its Service has an endpoint.
+fn judge(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<bool, String>) -> Finding {
+    let about = format!("webhook {}", webhook.name);
+    let patch = format!(r#"{{"webhooks":[{{"$patch":"delete","name":"{}"}}]}}"#, webhook.name);
+    let remove = format!("kubectl patch {configuration} -p '{patch}'");
+    if mode == Mode::Standalone && webhook.name.ends_with(".antrea.io") {
+        // Once its features are off, antrea-controller has no handler for it. The API server takes that for a refusal.
+        return Finding::unfit(
+            about,
+            "sends pools and Egresses to antrea-controller, which would reject them all",
+            remove,
+        );
+    }
+    let service = webhook.client_config.service.as_ref().map(|it| format!("Service {}/{}", it.namespace, it.name));
+    let service = service.unwrap_or_else(|| "its URL".to_owned());
+    let fails = webhook.failure_policy.as_deref() != Some("Ignore");
+    match is_served {
+        Err(error) => Finding::unknown(about, &error),
+        Ok(false) if fails => {
+            let found = format!("rejects all pools and Egresses, because {service} has no endpoints");
+            let todo = format!("start its backend, or if it was uninstalled: {remove}");
+            Finding::unfit(about, found, todo)
+        }
+        Ok(_) if fails => {
+            Finding::fit(about, format!("is available; writes are rejected whenever {service} is unreachable"))
+        }
+        Ok(_) => Finding::fit(about, format!("fails open: writes are admitted while {service} is unreachable")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn webhook(name: &str, resource: &str, policy: Option<&str>) -> Webhook {
+        let webhook = json!({
+            "name": name,
+            "clientConfig": {"service": {"namespace": "policies", "name": "judge"}},
+            "rules": [{"apiGroups": ["*"], "resources": ["pods"]}, {"apiGroups": [GROUP], "resources": [resource]}],
+            "failurePolicy": policy,
+        });
+        serde_json::from_value(webhook).expect("is a webhook")
+    }
+
+    #[test]
+    fn only_webhooks_of_our_kinds_count() {
+        for (resource, counts) in
+            [("ippools", true), ("egresses/status", true), ("*", true), ("*/*", true), ("tiers", false)]
+        {
+            assert_eq!(webhook("a", resource, None).rules.iter().any(Rule::matches), counts, "{resource}");
+        }
+    }
+
+    #[test]
+    fn a_webhook_without_endpoints_refuses_everything_unless_it_may_be_ignored() {
+        let fits = |name, policy, mode, is_served| {
+            judge("x", &webhook(name, "ippools", policy), mode, Ok(is_served)).todo.is_none()
+        };
+        for mode in [Mode::Standalone, Mode::Antrea] {
+            assert!(!fits("judge.io", None, mode, false) && !fits("judge.io", Some("Fail"), mode, false));
+            assert!(fits("judge.io", None, mode, true) && fits("judge.io", Some("Ignore"), mode, false));
+        }
+        // antrea-controller refuses pools once its features are off, even while it runs.
+        assert!(!fits("ippoolvalidator.antrea.io", None, Mode::Standalone, true));
+        assert!(fits("ippoolvalidator.antrea.io", None, Mode::Antrea, true));
+    }
+}

@@ -1,0 +1,280 @@
+//! Maps Pod IPs to Pods, and Pods to the Egresses that select them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::{IpAddr, Ipv4Addr};
+
+use holdfast_k8s_objects::static_pod::runtime_uid;
+use holdfast_statemachine::Name;
+use holdfast_statemachine::command::Labels;
+
+use super::groups::{GroupId, LabelGroups, Overlaps};
+use super::pod_counts::{PodCounts, SelectedPod};
+use super::pod_selection::{PodSelection, explain};
+use super::precedence::{ByDestination, Winners};
+use super::rules::Rule;
+
+/// What is known of one address of a Pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PodAddress {
+    /// The Pod's Node.
+    pub node: Name,
+    /// The UID by which the container runtime knows the Pod.
+    pub uid: Name,
+    /// The Egress for all destinations but the following. The ledger may not have it, because it is new or refused.
+    pub egress: Option<Name>,
+    /// The destinations that have another Egress, or none.
+    pub by_destination: ByDestination,
+    /// Whether the Pod was deleted before this leader could read its labels. Then its Egresses are unknown.
+    pub is_orphan: bool,
+    /// Its Namespace and its name, if the API server has shown it.
+    pub name: Option<(Name, Name)>,
+}
+
+/// A Pod that has a Node and a network of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningPod {
+    /// The UID by which the ledger knows it.
+    pub uid: Name,
+    /// Its Namespace.
+    pub namespace: Name,
+    /// Its name.
+    pub name: Name,
+    /// Its Node.
+    pub node: Name,
+    /// The addresses in its status.
+    pub addresses: Vec<IpAddr>,
+    /// Whether its kubelet is about to create a sandbox, which may get other addresses.
+    pub needs_sandbox: bool,
+    /// Whether its deletion was asked for.
+    pub is_terminating: bool,
+    /// When it was created, in seconds since the Unix epoch.
+    pub created: i64,
+}
+
+#[derive(Debug)]
+struct Member {
+    pod: RunningPod,
+    group: GroupId,
+    /// Whether it is kept only for its attachments.
+    is_deleted: bool,
+}
+
+/// An index from the addresses of Pods to their Egresses. Objects may arrive in any order: an address is named once the
+/// labels of its Pod and of that Pod's Namespace are known.
+#[derive(Debug, Default)]
+pub struct Selection {
+    groups: LabelGroups,
+    /// By UID.
+    members: HashMap<Name, Member>,
+    /// The Pods whose status shows an address. A kubelet that is late may show one that has passed to another Pod.
+    claims: BTreeSet<(IpAddr, Name)>,
+    /// The Pod to which an address is attached, and the reverse.
+    attached: HashMap<IpAddr, Name>,
+    attached_to: BTreeSet<(Name, IpAddr)>,
+    /// The Node of each attachment whose Pod the first list did not have.
+    orphans: HashMap<IpAddr, Name>,
+    /// The sum of all changes that were taken, and the addresses for which it may be out of date.
+    named: BTreeMap<IpAddr, PodAddress>,
+    dirty: BTreeSet<IpAddr>,
+    counts: PodCounts,
+}
+
+impl Selection {
+    /// Replaces the rules of an Egress. One that is deleted has none.
+    pub fn put_egress(&mut self, name: &Name, rules: Vec<Rule>) {
+        self.counts.touch_egress(name);
+        for uid in self.groups.put_egress(name, rules) {
+            self.touch(&uid);
+        }
+    }
+
+    /// Notes the labels of a Namespace.
+    pub fn put_namespace(&mut self, name: Name, labels: Labels) {
+        for uid in self.groups.put_namespace(name, labels) {
+            self.touch(&uid);
+        }
+    }
+
+    /// Notes that a Namespace is gone. Its labels count while Pods of it are left.
+    pub fn delete_namespace(&mut self, name: &Name) {
+        self.groups.delete_namespace(name);
+    }
+
+    /// Notes a version of a Pod.
+    pub fn put_pod(&mut self, pod: RunningPod, labels: Labels) {
+        let uid = pod.uid.clone();
+        self.end_claims(&uid);
+        self.claims.extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
+        let group = self.groups.join(uid.clone(), pod.namespace.clone(), labels);
+        if let Some(former) = self.members.remove(&uid).filter(|former| former.group != group) {
+            self.groups.leave(&uid, &former.group);
+        }
+        self.members.insert(uid.clone(), Member { pod, group, is_deleted: false });
+        self.touch(&uid);
+    }
+
+    /// Notes that a Pod is deleted or has finished. It may still send, so it keeps the addresses of its attachments.
+    pub fn delete_pod(&mut self, uid: &Name) {
+        self.end_claims(uid);
+        self.counts.put(uid, None);
+        let is_attached = self.attachments(uid).next().is_some();
+        let Some(member) = self.members.get_mut(uid) else { return };
+        member.is_deleted = true;
+        if !is_attached {
+            self.groups.leave(uid, &member.group);
+            self.members.remove(uid);
+        }
+    }
+
+    /// Notes the UID of the Pod to which an address is attached, or that there is none.
+    pub fn put_attachment(&mut self, address: IpAddr, uid: Option<Name>) {
+        if self.attached.get(&address) == uid.as_ref() {
+            return;
+        }
+        self.dirty.insert(address);
+        self.orphans.remove(&address);
+        if let Some(former) = self.attached.remove(&address) {
+            self.attached_to.remove(&(former.clone(), address));
+            if self.members.get(&former).is_some_and(|member| member.is_deleted) {
+                self.delete_pod(&former);
+            }
+            self.recount(&former);
+        }
+        if let Some(uid) = uid {
+            self.attached_to.insert((uid.clone(), address));
+            self.recount(&uid);
+            self.attached.insert(address, uid);
+        }
+    }
+
+    /// Names the attached addresses whose Pods are unknown although all are listed. Their containers may still run.
+    pub fn find_orphans(&mut self, node_of: impl Fn(IpAddr) -> Option<Name>) {
+        let unknown = self.attached.iter().filter(|(_, uid)| !self.members.contains_key(*uid));
+        self.orphans = unknown.filter_map(|(address, _)| Some((*address, node_of(*address)?))).collect();
+        self.dirty.extend(self.orphans.keys());
+    }
+
+    /// What has changed since the last call, by ascending address. An address with `None` is no longer named.
+    pub fn take_changes(&mut self) -> Vec<(IpAddr, Option<PodAddress>)> {
+        let mut changes = Vec::new();
+        for address in std::mem::take(&mut self.dirty) {
+            let now = self.resolve(address);
+            let before = match now.clone() {
+                Some(now) => self.named.insert(address, now),
+                None => self.named.remove(&address),
+            };
+            if before != now {
+                changes.push((address, now));
+            }
+        }
+        changes
+    }
+
+    /// The sum of all changes that were taken.
+    pub fn whole(&self) -> Vec<(IpAddr, Option<PodAddress>)> {
+        self.named.iter().map(|(address, pod)| (*address, Some(pod.clone()))).collect()
+    }
+
+    /// The Nodes that have begun or ceased to await a selected Pod's first address since the last call.
+    pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
+        self.counts.take_awaited()
+    }
+
+    /// The sum of all changes of awaiting Nodes that were taken.
+    pub fn whole_awaited(&self) -> Vec<(Name, bool)> {
+        self.counts.whole_awaited()
+    }
+
+    /// The Egresses whose number of unfinished Pods may have changed since the last call. One with `None` has no rules.
+    pub fn take_selected(&mut self) -> Vec<(Name, Option<u32>)> {
+        let counted = |(egress, count): (Name, u32)| {
+            let count = self.groups.rules().has(&egress).then_some(count);
+            (egress, count)
+        };
+        self.counts.take_selected().into_iter().map(counted).collect()
+    }
+
+    /// Explains an unfinished Pod, by a scan of all. `selectorless` are the Egresses that have no valid selector.
+    pub fn explain(&self, namespace: &Name, name: &Name, selectorless: &BTreeSet<Name>) -> Option<PodSelection> {
+        let is_named = |it: &&Member| !it.is_deleted && it.pod.name == *name && it.pod.namespace == *namespace;
+        let Member { pod, group, .. } = self.members.values().find(is_named)?;
+        let claimed: BTreeSet<IpAddr> = pod.addresses.iter().copied().chain(self.attachments(&pod.uid)).collect();
+        let addresses = claimed.into_iter().filter(|address| self.owner(*address) == Some(&pod.uid)).collect();
+        let (egress, why) = explain(self.groups.rules(), selectorless, self.groups.labels(group));
+        Some(PodSelection { node: pod.node.clone(), addresses, egress, why })
+    }
+
+    /// All overlaps, unless they are known to be those of the last call.
+    pub fn take_overlaps(&mut self) -> Option<Overlaps> {
+        self.groups.take_overlaps()
+    }
+
+    /// The Egresses that have rules, and the addresses that are attached.
+    pub fn known(&self) -> (BTreeSet<Name>, BTreeSet<IpAddr>) {
+        (self.groups.rules().egresses().cloned().collect(), self.attached.keys().copied().collect())
+    }
+
+    fn resolve(&self, address: IpAddr) -> Option<PodAddress> {
+        let uid = self.owner(address)?;
+        let Some(Member { pod, group, .. }) = self.members.get(uid) else {
+            let node = self.orphans.get(&address)?.clone();
+            return Some(PodAddress { node, uid: runtime_uid(uid).into(), is_orphan: true, ..PodAddress::default() });
+        };
+        let Winners { default, by_destination } = self.groups.selecting(group)?.winners(address);
+        let (egress, by_destination) = (default.clone(), by_destination.clone());
+        Some(PodAddress {
+            node: pod.node.clone(),
+            uid: runtime_uid(uid).into(),
+            egress,
+            by_destination,
+            is_orphan: false,
+            name: Some((pod.namespace.clone(), pod.name.clone())),
+        })
+    }
+
+    /// A restored ledger may have an attachment that ended long ago, so an orphan yields to a Pod's status.
+    fn owner(&self, address: IpAddr) -> Option<&Name> {
+        match self.attached.get(&address) {
+            Some(uid) if self.members.contains_key(uid) || !self.orphans.contains_key(&address) => Some(uid),
+            orphan => self.claimant(address).or(orphan),
+        }
+    }
+
+    /// Of the Pods whose status shows an address, one that is not terminating has it, and then the newest.
+    fn claimant(&self, address: IpAddr) -> Option<&Name> {
+        let claims = self.claims.range((address, Name::default())..).take_while(|(of, _)| *of == address);
+        let pods = claims.filter_map(|(_, uid)| Some(&self.members.get(uid)?.pod));
+        pods.max_by_key(|pod| (!pod.is_terminating, pod.created)).map(|pod| &pod.uid)
+    }
+
+    fn attachments(&self, uid: &Name) -> impl Iterator<Item = IpAddr> {
+        let from = self.attached_to.range((uid.clone(), IpAddr::V4(Ipv4Addr::UNSPECIFIED))..);
+        from.take_while(move |(of, _)| of == uid).map(|(_, address)| *address)
+    }
+
+    fn end_claims(&mut self, uid: &Name) {
+        let Some(member) = self.members.get_mut(uid) else { return };
+        for address in std::mem::take(&mut member.pod.addresses) {
+            self.claims.remove(&(address, uid.clone()));
+            self.dirty.insert(address);
+        }
+    }
+
+    fn touch(&mut self, uid: &Name) {
+        let shown = self.members.get(uid).into_iter().flat_map(|member| &member.pod.addresses);
+        let addresses: Vec<IpAddr> = shown.copied().chain(self.attachments(uid)).collect();
+        self.dirty.extend(addresses);
+        self.recount(uid);
+    }
+
+    fn recount(&mut self, uid: &Name) {
+        let member = self.members.get(uid).filter(|member| !member.is_deleted);
+        let selected = member.and_then(|Member { pod, group, .. }| {
+            let egresses = self.groups.selecting(group).filter(|it| !it.applied.is_empty())?.applied.clone();
+            let may_get_address = pod.addresses.is_empty() || pod.needs_sandbox;
+            let is_awaited = !pod.is_terminating && may_get_address && self.attachments(uid).next().is_none();
+            Some(SelectedPod { egresses, awaited_on: is_awaited.then(|| pod.node.clone()) })
+        });
+        self.counts.put(uid, selected);
+    }
+}

@@ -1,0 +1,4 @@
+//! Model tests of Pod selection.
+
+mod model;
+mod precedence;

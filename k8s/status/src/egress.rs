@@ -1,0 +1,148 @@
+//! Builds an Egress's `spec` and `status` from ledger rows.
+
+use std::net::IpAddr;
+
+use holdfast_k8s_objects::EgressSpec;
+use holdfast_k8s_objects::opaque_fields::OpaqueFields;
+use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
+use holdfast_statemachine::row::{EgressRow, PlacementRow};
+use holdfast_statemachine::session::Life;
+use holdfast_statemachine::{Ledger, Name};
+
+use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
+
+/// `spec` in the form in which it was written, with the addresses that the ledger chose. `rest` is the part of the spec
+/// that the ledger keeps without reading it.
+pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
+    let OpaqueFields { applied_to, bandwidth, .. } = OpaqueFields::from_text(rest);
+    let text = |address: IpAddr| Name::from(address.to_string());
+    let addresses = row.items.iter().map(|item| item.asked.or(item.chosen).map(text));
+    let pools = row.items.iter().filter_map(|item| item.pool.clone());
+    let mut spec = EgressSpec {
+        applied_to,
+        egress_ip: None,
+        egress_ips: Vec::new(),
+        external_ip_pool: None,
+        external_ip_pools: Vec::new(),
+        bandwidth,
+    };
+    if row.plural {
+        spec.external_ip_pools = pools.collect();
+        spec.egress_ips = addresses.map(Option::unwrap_or_default).collect();
+        // A list of empty texts would say no more than a missing field.
+        if spec.egress_ips.iter().all(Name::is_empty) {
+            spec.egress_ips.clear();
+        }
+    } else {
+        spec.egress_ip = addresses.take(1).flatten().next();
+        spec.external_ip_pool = pools.take(1).next();
+    }
+    spec
+}
+
+/// `status`. Its singular fields show the first address that has a Node.
+pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressStatus {
+    let placements = ledger.tables().placements();
+    let holdfast = Holdfast { cluster: cluster.into(), index: row.stamp.index, term: None };
+    if row.items.iter().all(|item| item.pool.is_none()) {
+        return EgressStatus { holdfast, ..EgressStatus::default() };
+    }
+    let granted: Vec<(IpAddr, Option<&PlacementRow>)> =
+        row.items.iter().filter_map(|item| item.granted().map(|address| (address, placements.get(&address)))).collect();
+    let first = granted.iter().find_map(|(address, placement)| Some((address, (*placement)?)));
+    let addresses = granted.iter().map(|(ip, placement)| EgressAddress {
+        ip: *ip,
+        node: placement.map(|placement| placement.node.clone()).unwrap_or_default(),
+    });
+    EgressStatus {
+        egress_node: first.map(|(_, placement)| placement.node.clone()).unwrap_or_default(),
+        egress_ip: first.map(|(address, _)| address.to_string()).unwrap_or_default(),
+        egress_ips: addresses.collect(),
+        conditions: vec![allocated(ledger, row), assigned(ledger, row, &granted)],
+        holdfast,
+    }
+}
+
+pub(super) fn allocated(ledger: &Ledger, row: &EgressRow) -> Condition {
+    let total = row.items.len();
+    let done = row.items.iter().filter(|item| item.granted().is_some()).count();
+    if done == total {
+        let message = if total == 1 { "the address is allocated".to_owned() } else { format!("{done} of {total}") };
+        return Condition::new(ConditionType::IPAllocated, true, row.stamp.at, ConditionReason::ALLOCATED, message);
+    }
+    let waiting = (0..).zip(&row.items).filter(|(_, item)| item.waiting.is_some());
+    let why = waiting.filter_map(|(position, _)| ledger.item_waiting(&row.created.name, position));
+    let why = why.map(|waiting| format!("waiting: {waiting}"));
+    Condition::new(
+        ConditionType::IPAllocated,
+        false,
+        row.stamp.at,
+        ConditionReason::ALLOCATION_ERROR,
+        counted(done, total, why),
+    )
+}
+
+fn assigned(ledger: &Ledger, row: &EgressRow, granted: &[(IpAddr, Option<&PlacementRow>)]) -> Condition {
+    let total = row.items.len();
+    let placed: Vec<&PlacementRow> = granted.iter().filter_map(|(_, placement)| *placement).collect();
+    let at = placed.iter().map(|placement| placement.stamp.at).max().unwrap_or(row.stamp.at);
+    if placed.len() == total {
+        let nodes: Vec<&str> = placed.iter().map(|placement| &*placement.node).collect();
+        let s = if nodes.len() == 1 { "" } else { "s" };
+        let stays = granted.iter().filter_map(|(address, placement)| stays(ledger, *address, (*placement)?));
+        let decided = format!("assigned to Node{s} {}, not confirmed by an agent", nodes.join(", "));
+        let message = std::iter::once(decided).chain(stays).collect::<Vec<_>>().join("; ");
+        return Condition::new(ConditionType::IPAssigned, true, at, ConditionReason::ASSIGNED, message);
+    }
+    let homeless = granted.iter().filter(|(_, placement)| placement.is_none());
+    let homeless = homeless.map(|(address, _)| unplaced(ledger, *address));
+    let staying = granted.iter().filter_map(|(address, placement)| stays(ledger, *address, (*placement)?));
+    Condition::new(
+        ConditionType::IPAssigned,
+        false,
+        row.stamp.at,
+        ConditionReason::ASSIGNMENT_ERROR,
+        counted(placed.len(), total, homeless.chain(unallocated(granted.len(), total)).chain(staying)),
+    )
+}
+
+/// Says that items have no address, if some have none.
+pub(super) fn unallocated(granted: usize, total: usize) -> Option<String> {
+    match total - granted {
+        0 => None,
+        _ if total == 1 => Some("no address is allocated".to_owned()),
+        without => Some(format!("{without} not allocated")),
+    }
+}
+
+/// Says that an address stays on a Node which is not ready, if it does. The ledger leaves an address there between two
+/// entries only where most Nodes of its pool are not ready.
+fn stays(ledger: &Ledger, address: IpAddr, placement: &PlacementRow) -> Option<String> {
+    let is_unready = ledger.tables().life(&placement.node) == Some(Life::NotReady);
+    is_unready.then(|| format!("{address} is not moved: its Node is not ready, but neither are most other Nodes"))
+}
+
+/// Explains why no Node hosts an IP: how many Nodes fail each test.
+pub(super) fn unplaced(ledger: &Ledger, address: IpAddr) -> String {
+    let why = ledger.explain_address(address).unwrap_or_default();
+    let tests = [
+        (why.not_ready, "NotReady"),
+        (why.no_agent, "NoAgent"),
+        (why.not_linux, "NotLinux"),
+        (why.selector_mismatch, "SelectorMismatch"),
+        (why.drained, "Drained"),
+        (why.excluded, "Excluded"),
+        (why.at_capacity, "AtCapacity"),
+        (why.eligible, "NotOnRing"),
+    ];
+    let counted = tests.iter().filter(|(count, _)| *count > 0).map(|(count, test)| format!("{count} {test}"));
+    let counted = counted.collect::<Vec<_>>();
+    let why = if counted.is_empty() { "there are no Nodes".to_owned() } else { counted.join(", ") };
+    format!("no Node can host {address}: {why}")
+}
+
+/// `2 of 3; why; why`, without the count where there is only one address.
+pub(super) fn counted(done: usize, total: usize, why: impl Iterator<Item = String>) -> String {
+    let count = (total > 1).then(|| format!("{done} of {total}"));
+    count.into_iter().chain(why).collect::<Vec<_>>().join("; ")
+}

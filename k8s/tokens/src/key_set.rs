@@ -1,0 +1,141 @@
+//! The API server's JWKS: the public keys that verify ServiceAccount tokens.
+//!
+//! Signatures are verified with ring, which TLS already uses. The jsonwebtoken 12 crate supports only other
+//! cryptography libraries, and would add a second one to the binary for these two calls.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use holdfast_k8s_client::answered;
+use http::Request;
+use kube::Client;
+use ring::error::Unspecified;
+use ring::signature::{ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The first byte of a point on a curve that has both coordinates (SEC 1, 2.3.3).
+const UNCOMPRESSED: u8 = 4;
+
+/// An issuer and its keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct KeySet {
+    issuer: String,
+    keys: Vec<Key>,
+}
+
+/// A JSON Web Key (RFC 7517). Its numbers are in base64.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(tag = "alg")]
+pub enum Key {
+    /// A key of RSA, with modulus and exponent.
+    #[serde(rename = "RS256")]
+    Rsa { kid: String, n: String, e: String },
+    /// A point on the curve P-256.
+    #[serde(rename = "ES256")]
+    Ecdsa { kid: String, x: String, y: String },
+}
+
+impl KeySet {
+    /// Asks the API server. Keys of other algorithms are left out.
+    pub async fn fetch(client: &Client) -> Result<KeySet, String> {
+        #[derive(Deserialize)]
+        struct Discovery {
+            issuer: String,
+        }
+        #[derive(Deserialize)]
+        struct Published {
+            keys: Vec<serde_json::Value>,
+        }
+        let Discovery { issuer } = get(client, "/.well-known/openid-configuration").await?;
+        // The `jwks_uri` of the first answer may name a host outside the cluster.
+        let Published { keys } = get(client, "/openid/v1/jwks").await?;
+        Ok(KeySet { issuer, keys: keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect() })
+    }
+
+    /// Reads a file.
+    pub fn load(path: &Path) -> io::Result<KeySet> {
+        Ok(serde_json::from_slice(&fs::read(path)?)?)
+    }
+
+    /// Replaces a file atomically, unless it has these keys already.
+    pub fn store(&self, path: &Path) -> io::Result<()> {
+        if KeySet::load(path).is_ok_and(|stored| stored == *self) {
+            return Ok(());
+        }
+        let new = path.with_extension("new");
+        let mut file = File::create(&new)?;
+        file.write_all(&serde_json::to_vec(self)?)?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        File::open(path.with_file_name("."))?.sync_all()
+    }
+
+    /// The key of this issuer with this id.
+    pub fn key(&self, issuer: &str, id: &str) -> Option<&Key> {
+        self.keys.iter().find(|key| self.issuer == issuer && key.id() == id)
+    }
+}
+
+impl Key {
+    fn id(&self) -> &str {
+        match self {
+            Key::Rsa { kid, .. } | Key::Ecdsa { kid, .. } => kid,
+        }
+    }
+
+    /// Checks that a signature in base64 is that of this key for a text.
+    pub fn verify(&self, signed: &str, signature: &str) -> Result<(), Unspecified> {
+        let signature = bytes(signature)?;
+        match self {
+            Key::Rsa { n, e, .. } => {
+                let key = RsaPublicKeyComponents { n: bytes(n)?, e: bytes(e)? };
+                key.verify(&RSA_PKCS1_2048_8192_SHA256, signed.as_bytes(), &signature)
+            }
+            Key::Ecdsa { x, y, .. } => {
+                let point = [vec![UNCOMPRESSED], bytes(x)?, bytes(y)?].concat();
+                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(signed.as_bytes(), &signature)
+            }
+        }
+    }
+}
+
+fn bytes(text: &str) -> Result<Vec<u8>, Unspecified> {
+    BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| Unspecified)
+}
+
+async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, String> {
+    let request = Request::get(path).body(Vec::new()).map_err(|error| error.to_string())?;
+    answered(client.request::<T>(request)).await.map_err(|why| format!("{path}: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    // ring cannot make keys of RSA. These are from `openssl genrsa` and `openssl dgst -sha256 -sign`.
+    const MODULUS: &str = "\
+        1JEj9_lUOJZ7c_HezptBJCeXyc67GAdYnb_vukjnH4W65pYhshPq6Zg1ToS9CR-Z-pUk5TJvDasIiCyU6rX00eT-0LpCvcnm-FLe\
+        wjBPdNFJsOAJmndCFRTa-S3Wa0QkCcrdj9k__L_JKdZefsBUJCIxUt2xrs8enThqlsmn60IuFaSQlaI7Ivlw7-mVsyxMcmb0N993\
+        JLDbZDehd22kRsiBisx8GXExlD6qj5JHwIoSLLs14dBxBmr0sG4BPaPL6-ilk1CDti3QqUnE6UvELAHwhBc2eVSeB10zWRj8sl7V\
+        uN-e464QSd-QIGzEgiH5uGi3xkKob7wpJQRYelaBdw";
+    const SIGNATURE: &str = "\
+        fKiUsO1pkK-_E7B2RSXvDSHMdGN6psmSDK_iE4n6BElIIxUSe7tcFRleZT_Kayj3IkEQN3H8uzralkYplXGA4J9qkj3oVyLXPkeZ\
+        8xCuX80SVJEXnXb0jKNHoMFjcNKTZ3ZWOwsIFIZj3cXHR8uRByVCqrH9nEC7yfvKWn8YavLcaLgnp1YKBd0xp0m2GQy_Zw0522tu\
+        7fN-sSZGT84m2609GG7O9HhUL5RfHLmVwmpFbwVM2SxY6DZIWCZSAiEJ8JB6noqpi5AEjj7eV4W0DebFvEx109J54_iVMTf1VeoL\
+        yAQEZJsMpA-7cUgwncCHiOH_6MoAXtC_pCFIqdnRww";
+
+    #[test]
+    fn a_signature_of_rsa_counts_for_its_text_alone() {
+        let key = json!({"use": "sig", "kty": "RSA", "kid": "a", "alg": "RS256", "n": MODULUS, "e": "AQAB"});
+        let key: Key = serde_json::from_value(key).expect("a key");
+        assert_eq!(key.verify("signed", SIGNATURE), Ok(()));
+        assert_eq!(key.verify("forged", SIGNATURE), Err(Unspecified));
+        assert_eq!(key.verify("signed", ""), Err(Unspecified));
+    }
+}

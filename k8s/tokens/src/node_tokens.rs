@@ -1,0 +1,309 @@
+//! Verifies agents' tokens offline, so that a new leader accepts agents while the API server is unreachable.
+
+use std::collections::HashSet;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use holdfast_k8s_client::pause;
+use jiff::Timestamp;
+use kube::Client;
+use ring::digest::{SHA256, digest};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use super::jwt::Jwt;
+use super::key_set::KeySet;
+use super::user::TokenUser;
+
+/// The file in the data directory that has the keys.
+const FILE: &str = "token-keys.json";
+/// How often the keys are fetched. A key that the API server has withdrawn counts for about this long.
+const REFRESH: Duration = Duration::from_mins(5);
+/// The shortest time between two fetches that succeed. Anybody who reaches a replica can name an unknown key.
+const REFRESH_MIN: Duration = Duration::from_secs(10);
+/// The most signatures that are remembered. This is several for each of 5,000 Nodes, and takes less than 4 MiB.
+const VERIFIED_MAX: usize = 32_768;
+
+/// What a replica can say of a token by itself.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The API server has made it for this user. It may have been revoked since.
+    Accepted(TokenUser),
+    /// It does not count, for this reason.
+    Refused(&'static str),
+    /// The API server must be asked.
+    Unknown,
+}
+
+/// Checks tokens that are bound to a Node with the API server's public keys.
+pub struct NodeTokens {
+    client: Client,
+    file: PathBuf,
+    trusted: Mutex<Arc<Trusted>>,
+    unknown_key: Notify,
+}
+
+/// Keys, and the digests of tokens that they have signed. Both are replaced together, so no digest outlives its key.
+struct Trusted {
+    keys: KeySet,
+    verified: Mutex<HashSet<Vec<u8>>>,
+}
+
+impl NodeTokens {
+    /// Begins with the keys that a data directory has, if any.
+    pub fn new(client: Client, data_dir: &Path) -> NodeTokens {
+        let file = data_dir.join(FILE);
+        let keys = KeySet::load(&file).unwrap_or_else(|error| {
+            if error.kind() != ErrorKind::NotFound {
+                warn!(%error, file = %file.display(), "failed to read the cached ServiceAccount signing keys (JWKS)");
+            }
+            KeySet::default()
+        });
+        let trusted = Mutex::new(Arc::new(Trusted { keys, verified: Mutex::default() }));
+        NodeTokens { client, file, trusted, unknown_key: Notify::new() }
+    }
+
+    /// Judges a token without waiting. It is unknown unless it names a Node and a user for whom `is_agent` holds.
+    pub fn check(&self, token: &str, is_agent: impl FnOnce(&TokenUser) -> bool) -> Verdict {
+        let Some(jwt) = Jwt::read(token) else { return Verdict::Unknown };
+        let user = jwt.user();
+        if !is_agent(&user) {
+            return Verdict::Unknown;
+        }
+        if let Some(why) = jwt.refusal(Timestamp::now()) {
+            return Verdict::Refused(why);
+        }
+        let trusted = lock(&self.trusted).clone();
+        // An API server may accept several issuers, and publishes only the first.
+        let Some(key) = trusted.keys.key(jwt.issuer(), jwt.key_id()) else {
+            self.unknown_key.notify_one();
+            return Verdict::Unknown;
+        };
+        let hash = digest(&SHA256, token.as_bytes()).as_ref().to_vec();
+        if lock(&trusted.verified).contains(&hash) {
+            return Verdict::Accepted(user);
+        }
+        if key.verify(jwt.signed, jwt.signature).is_err() {
+            return Verdict::Refused("the token is not signed by the Kubernetes API server");
+        }
+        let mut verified = lock(&trusted.verified);
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(hash);
+        Verdict::Accepted(user)
+    }
+
+    /// Keeps the keys and their file up to date, until the future is dropped. The data directory must exist.
+    pub async fn refresh(&self) {
+        let mut failures = 0_u32;
+        loop {
+            match self.refresh_once().await {
+                Ok(()) => {
+                    failures = 0;
+                    sleep(REFRESH_MIN).await;
+                    let _ = timeout(REFRESH, self.unknown_key.notified()).await;
+                }
+                Err(why) => {
+                    if failures == 0 {
+                        warn!(%why, "failed to refresh the ServiceAccount signing keys (JWKS); using the cached keys");
+                    }
+                    sleep(pause(failures)).await;
+                    failures = failures.saturating_add(1);
+                }
+            }
+        }
+    }
+
+    async fn refresh_once(&self) -> Result<(), String> {
+        let keys = KeySet::fetch(&self.client).await?;
+        self.trust(&keys);
+        let file = self.file.clone();
+        let stored = tokio::task::spawn_blocking(move || keys.store(&file)).await;
+        let stored = stored.unwrap_or_else(|error| Err(io::Error::other(error)));
+        stored.map_err(|error| format!("{}: {error}", self.file.display()))
+    }
+
+    fn trust(&self, keys: &KeySet) {
+        let mut trusted = lock(&self.trusted);
+        if trusted.keys != *keys {
+            *trusted = Arc::new(Trusted { keys: keys.clone(), verified: Mutex::default() });
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use base64::Engine;
+    use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+    use http::{Request, Response};
+    use kube::client::Body;
+    use ring::rand::SystemRandom;
+    use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+    use serde_json::{Value, json};
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const ISSUER: &str = "https://kubernetes.default.svc";
+    const AGENT: &str = "system:serviceaccount:ns:agent";
+
+    fn encode(bytes: impl AsRef<[u8]>) -> String {
+        BASE64_URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    struct Signer {
+        id: &'static str,
+        pair: EcdsaKeyPair,
+    }
+
+    impl Signer {
+        fn new(id: &'static str) -> Signer {
+            let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+            let private = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key");
+            Signer { id, pair: EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random).expect("a key") }
+        }
+
+        fn token(&self) -> String {
+            self.token_with("jti", json!("1"))
+        }
+
+        fn token_with(&self, field: &str, value: Value) -> String {
+            let now = Timestamp::now().as_second();
+            let mut claims = json!({
+                "iss": ISSUER, "sub": AGENT, "aud": [crate::AUDIENCE], "exp": now + 3_600, "nbf": now,
+                "kubernetes.io": {"namespace": "ns", "node": {"name": "n1", "uid": "u1"}, "pod": {"uid": "p1"}},
+            });
+            claims[field] = value;
+            let header = json!({"alg": "ES256", "kid": self.id});
+            let text = [header, claims].map(|part| encode(part.to_string())).join(".");
+            let signature = self.pair.sign(&SystemRandom::new(), text.as_bytes()).expect("signs");
+            format!("{text}.{}", encode(signature))
+        }
+    }
+
+    /// An API server that publishes a key and counts how often it is fetched, and a data directory.
+    struct Fixture {
+        key: Mutex<Value>,
+        fetches: AtomicUsize,
+        directory: TempDir,
+    }
+
+    impl Fixture {
+        fn new(signer: &Signer) -> Arc<Fixture> {
+            let directory = tempfile::tempdir().expect("a directory");
+            let fixture = Fixture { key: Mutex::default(), fetches: AtomicUsize::new(0), directory };
+            fixture.publish(signer);
+            Arc::new(fixture)
+        }
+
+        fn publish(&self, signer: &Signer) {
+            let (x, y) = signer.pair.public_key().as_ref()[1..].split_at(32);
+            *lock(&self.key) = json!({"kty": "EC", "alg": "ES256", "kid": signer.id, "x": encode(x), "y": encode(y)});
+        }
+
+        fn start(self: &Arc<Fixture>) -> NodeTokens {
+            let fixture = self.clone();
+            let answer = move |request: Request<Body>| {
+                let body = if request.uri().path() == "/openid/v1/jwks" {
+                    fixture.fetches.fetch_add(1, Ordering::Relaxed);
+                    let key = lock(&fixture.key).clone();
+                    json!({"keys": [{"alg": "ES512", "kid": "other"}, key]})
+                } else {
+                    json!({"issuer": ISSUER})
+                };
+                std::future::ready(Ok::<_, kube::Error>(Response::new(Body::from(body.to_string().into_bytes()))))
+            };
+            NodeTokens::new(Client::new(tower::service_fn(answer), "default"), self.directory.path())
+        }
+    }
+
+    fn check(tokens: &NodeTokens, shown: &str) -> Verdict {
+        tokens.check(shown, |user| user.name == AGENT)
+    }
+
+    fn accepted() -> Verdict {
+        let groups = ["system:serviceaccounts", "system:serviceaccounts:ns", "system:authenticated"];
+        Verdict::Accepted(TokenUser {
+            name: AGENT.to_owned(),
+            groups: groups.map(str::to_owned).to_vec(),
+            node: Some("n1".to_owned()),
+            node_uid: Some("u1".to_owned()),
+            pod_uid: Some("p1".to_owned()),
+        })
+    }
+
+    #[tokio::test]
+    async fn the_signature_and_every_claim_are_checked() {
+        let signer = Signer::new("a");
+        let fixture = Fixture::new(&signer);
+        let tokens = fixture.start();
+        tokens.refresh_once().await.expect("the API server answers");
+        let (genuine, forged) = (signer.token(), Signer::new("a").token());
+        for _ in 0..2 {
+            assert_eq!(check(&tokens, &genuine), accepted());
+            assert_eq!(
+                check(&tokens, &forged),
+                Verdict::Refused("the token is not signed by the Kubernetes API server")
+            );
+        }
+        let now = Timestamp::now().as_second();
+        for (field, value, verdict) in [
+            ("aud", json!("holdfast"), accepted()),
+            ("aud", json!(["another"]), Verdict::Refused("the token's audience is not holdfast")),
+            ("exp", json!(now - 600), Verdict::Refused("the token has expired")),
+            ("exp", Value::Null, Verdict::Unknown),
+            ("nbf", json!(now + 30), accepted()),
+            ("nbf", json!(now + 600), Verdict::Refused("the token is not valid yet")),
+            ("iss", json!("https://another"), Verdict::Unknown),
+            ("sub", json!("system:serviceaccount:ns:admin"), Verdict::Unknown),
+            ("kubernetes.io", json!({"namespace": "ns"}), Verdict::Unknown),
+        ] {
+            assert_eq!(check(&tokens, &signer.token_with(field, value)), verdict, "{field}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_keys_survive_a_restart_and_a_damaged_file_is_replaced() {
+        let signer = Signer::new("a");
+        let fixture = Fixture::new(&signer);
+        std::fs::write(fixture.directory.path().join(FILE), "damaged").expect("writes");
+        let tokens = fixture.start();
+        assert_eq!(check(&tokens, &signer.token()), Verdict::Unknown);
+        tokens.refresh_once().await.expect("the API server answers");
+        assert_eq!(check(&fixture.start(), &signer.token()), accepted());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unknown_key_is_fetched_at_a_bounded_rate_and_a_withdrawn_one_counts_no_more() {
+        let (former, next) = (Signer::new("a"), Signer::new("b"));
+        let (old, new) = (former.token(), next.token());
+        let fixture = Fixture::new(&former);
+        let tokens = Arc::new(fixture.start());
+        let refreshed = tokens.clone();
+        tokio::spawn(async move { refreshed.refresh().await });
+        sleep(REFRESH_MIN / 4).await;
+        assert_eq!(check(&tokens, &old), accepted());
+        fixture.publish(&next);
+        for _ in 0..10 {
+            assert_eq!(check(&tokens, &new), Verdict::Unknown);
+            sleep(REFRESH_MIN / 40).await;
+        }
+        sleep(REFRESH_MIN).await;
+        assert_eq!(fixture.fetches.load(Ordering::Relaxed), 2);
+        assert_eq!(check(&tokens, &new), accepted());
+        // No token names an unknown key this time.
+        fixture.publish(&former);
+        sleep(REFRESH + REFRESH_MIN).await;
+        assert_eq!(check(&tokens, &new), Verdict::Unknown);
+    }
+}

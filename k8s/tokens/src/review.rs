@@ -1,0 +1,244 @@
+//! Authenticates a token with a `TokenReview`.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use holdfast_k8s_client::answered;
+use jiff::Timestamp;
+use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
+use kube::api::PostParams;
+use kube::{Api, Client};
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::jwt::decode;
+use super::user::{AUDIENCE, TokenUser};
+
+/// What the API server adds to the user of a token that was made for a Pod.
+const NODE: &str = "authentication.kubernetes.io/node-name";
+const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
+const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
+
+/// After this long the API server is asked again. A token may have been revoked.
+const ASKED_AGAIN: Duration = Duration::from_mins(10);
+/// The most tokens that are remembered.
+const KNOWN_MAX: usize = 1_024;
+/// The most questions at the same time. Anybody who reaches a replica can send it tokens.
+const AT_ONCE: usize = 8;
+
+/// Asks the API server who a token names, and remembers its answers.
+///
+/// While the API server is unreachable, an earlier answer counts until the token expires.
+pub struct Tokens {
+    client: Client,
+    known: Mutex<HashMap<String, Known>>,
+    questions: Semaphore,
+}
+
+#[derive(Clone)]
+struct Known {
+    user: TokenUser,
+    asked: Instant,
+    expires: Timestamp,
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The tokens must not come into any log.
+        f.debug_struct("Tokens").finish_non_exhaustive()
+    }
+}
+
+impl Tokens {
+    /// Asks this API server.
+    pub fn new(client: Client) -> Tokens {
+        Tokens { client, known: Mutex::default(), questions: Semaphore::new(AT_ONCE) }
+    }
+
+    /// Who a token names. `None` if the API server does not accept it. The error says why nobody knows.
+    pub async fn user(&self, token: &str) -> Result<Option<TokenUser>, String> {
+        let known = self.known().get(token).filter(|known| Timestamp::now() < known.expires).cloned();
+        if let Some(known) = known.as_ref().filter(|known| known.asked.elapsed() < ASKED_AGAIN) {
+            return Ok(Some(known.user.clone()));
+        }
+        let asked = Instant::now();
+        let _permit = self.questions.acquire().await.map_err(|error| error.to_string())?;
+        match self.review(token).await {
+            Ok(Some(user)) => {
+                if let Some(expires) = expiry(token) {
+                    self.remember(token, Known { user: user.clone(), asked, expires });
+                }
+                Ok(Some(user))
+            }
+            Ok(None) => {
+                self.forget(token);
+                Ok(None)
+            }
+            Err(why) => known.map(|known| Some(known.user)).ok_or(why),
+        }
+    }
+
+    /// Makes the place of a token free for another.
+    pub fn forget(&self, token: &str) {
+        self.known().remove(token);
+    }
+
+    async fn review(&self, token: &str) -> Result<Option<TokenUser>, String> {
+        let spec = TokenReviewSpec { token: token.to_owned(), audiences: Some(vec![AUDIENCE.to_owned()]) };
+        let review = TokenReview { spec, ..TokenReview::default() };
+        let reviews = Api::<TokenReview>::all(self.client.clone());
+        let status = answered(reviews.create(&PostParams::default(), &review)).await?.status.unwrap_or_default();
+        // An API server that knows no audiences names none, and then the token may be meant for anybody.
+        let is_meant = status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE);
+        if status.authenticated != Some(true) || !is_meant {
+            return Ok(None);
+        }
+        let user = status.user.unwrap_or_default();
+        let mut extra = user.extra.unwrap_or_default();
+        let [node, node_uid, pod_uid] =
+            [NODE, NODE_UID, POD_UID].map(|key| extra.remove(key).and_then(|mut values| values.pop()));
+        let name = user.username.filter(|name| !name.is_empty()).ok_or("the TokenReview response has no username")?;
+        Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node, node_uid, pod_uid }))
+    }
+
+    fn remember(&self, token: &str, known: Known) {
+        let mut all = self.known();
+        all.insert(token.to_owned(), known);
+        if all.len() > KNOWN_MAX
+            && let Some(oldest) = all.iter().min_by_key(|(_, known)| known.asked).map(|(token, _)| token.clone())
+        {
+            all.remove(&oldest);
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, HashMap<String, Known>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// When a token expires, by its own claim. The API server has checked its signature.
+fn expiry(token: &str) -> Option<Timestamp> {
+    #[derive(Deserialize)]
+    struct Claims {
+        exp: i64,
+    }
+    Timestamp::from_second(decode::<Claims>(token.split('.').nth(1)?)?.exp).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use base64::Engine;
+    use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+    use http::{Request, Response};
+    use kube::client::Body;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// An API server whose answers can be changed, and that counts its questions.
+    #[derive(Default)]
+    struct Server {
+        /// The status of the answer. `None`: the API server is unreachable.
+        status: Mutex<Option<Value>>,
+        asked: AtomicUsize,
+    }
+
+    impl Server {
+        fn tokens(self: &Arc<Server>) -> Tokens {
+            let server = self.clone();
+            let answer = move |_: Request<Body>| {
+                server.asked.fetch_add(1, Ordering::Relaxed);
+                let status = server.status.lock().expect("nobody panicked").clone();
+                std::future::ready(match status {
+                    Some(status) => {
+                        let body = json!({"metadata": {}, "spec": {}, "status": status}).to_string();
+                        Ok(Response::new(Body::from(body.into_bytes())))
+                    }
+                    None => Err(kube::Error::Service("away".into())),
+                })
+            };
+            Tokens::new(Client::new(tower::service_fn(answer), "default"))
+        }
+
+        fn say(&self, status: Option<Value>) {
+            *self.status.lock().expect("nobody panicked") = status;
+        }
+
+        fn asked(&self) -> usize {
+            self.asked.load(Ordering::Relaxed)
+        }
+    }
+
+    fn token(expires_in: i64) -> String {
+        let claims = json!({"exp": Timestamp::now().as_second() + expires_in}).to_string();
+        format!("e30.{}.sig", BASE64_URL_SAFE_NO_PAD.encode(claims))
+    }
+
+    fn alice(audience: &str) -> Value {
+        json!({"authenticated": true, "audiences": [audience], "user": {"username": "alice", "groups": ["staff"]}})
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_counts_for_a_while_and_without_the_api_server_until_the_token_expires() {
+        let server = Arc::new(Server::default());
+        let (tokens, token) = (server.tokens(), token(3_600));
+        server.say(Some(alice(AUDIENCE)));
+        let user = TokenUser { name: "alice".to_owned(), groups: vec!["staff".to_owned()], ..TokenUser::default() };
+        for _ in 0..3 {
+            assert_eq!(tokens.user(&token).await, Ok(Some(user.clone())));
+        }
+        assert_eq!(server.asked(), 1);
+        tokio::time::advance(ASKED_AGAIN).await;
+        server.say(None);
+        assert_eq!(tokens.user(&token).await, Ok(Some(user)), "the API server is away");
+        server.say(Some(json!({"authenticated": false})));
+        assert_eq!(tokens.user(&token).await, Ok(None), "the token was revoked");
+        server.say(None);
+        assert!(tokens.user(&token).await.is_err(), "nothing is remembered of it");
+    }
+
+    #[tokio::test]
+    async fn the_answer_names_the_node_and_the_uids_of_node_and_pod() {
+        let server = Arc::new(Server::default());
+        let mut status = alice(AUDIENCE);
+        status["user"]["extra"] = json!({NODE: ["n1"], NODE_UID: ["u1"], POD_UID: ["p1"]});
+        server.say(Some(status));
+        let user = server.tokens().user(&token(3_600)).await.expect("an answer").expect("a user");
+        assert_eq!((user.node.as_deref(), user.node_uid.as_deref()), (Some("n1"), Some("u1")));
+        assert_eq!(user.pod_uid.as_deref(), Some("p1"));
+    }
+
+    #[tokio::test]
+    async fn a_token_for_another_service_or_one_that_has_expired_is_not_remembered() {
+        let server = Arc::new(Server::default());
+        let tokens = server.tokens();
+        server.say(Some(alice("another")));
+        assert_eq!(tokens.user(&token(3_600)).await, Ok(None));
+        server.say(Some(alice(AUDIENCE)));
+        let old = token(-1);
+        for _ in 0..2 {
+            assert!(tokens.user(&old).await.is_ok_and(|user| user.is_some()), "the API server decides");
+        }
+        assert_eq!(server.asked(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_token_takes_the_place_of_the_oldest() {
+        let server = Arc::new(Server::default());
+        let (tokens, token) = (server.tokens(), token(3_600));
+        server.say(Some(alice(AUDIENCE)));
+        for number in 0..=KNOWN_MAX {
+            tokens.user(&format!("{token}{number}")).await.expect("the API server answers");
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        server.say(None);
+        assert!(tokens.user(&format!("{token}{KNOWN_MAX}")).await.is_ok());
+        assert!(tokens.user(&format!("{token}0")).await.is_err());
+    }
+}

@@ -1,0 +1,495 @@
+//! The supported annotations, the objects that they apply to, and their values.
+//!
+//! `docs/reference/annotations.md` lists them. Its generator fails if one of [`names`] is not documented.
+//!
+//! An invalid annotation must not block the rest of its object. A warning is emitted, and a fallback value
+//! is used. That value loses nothing: addresses are retained rather than released, and an invalid `contiguous` is
+//! treated as `required`, because scattered addresses would remain after the annotation was corrected.
+//!
+//! Where no default is safe, the value that the ledger last accepted applies, and the object's condition reports the
+//! error until the annotation is corrected. An object that was never accepted is rejected as a whole, and so is one in
+//! a file.
+//!
+//! Two more annotations are read only by the admission policies in `deploy/policies`.
+//!
+//! In lists, spaces around an item are trimmed and empty items are skipped. The pool list of the Pod template (or the
+//! Pod) replaces that of the Namespace even if it is empty, in which case no pool is used.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use holdfast_k8s_objects::Kind;
+use holdfast_k8s_objects::problem::did_you_mean;
+use holdfast_k8s_objects::spelling::nearest;
+use holdfast_statemachine::address::{self, BadAddress};
+use holdfast_statemachine::command::{Contiguity, Extended, ReserveSpec, Retention, Selector};
+use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
+
+use super::duration;
+
+/// Pools that Pods draw from.
+pub const POOLS: &str = "ipam.antrea.io/ippools";
+/// Fixed addresses.
+pub const FIXED: &str = "ipam.antrea.io/pod-ips";
+/// How many Egress addresses a Node may host.
+pub const CAPACITY: &str = "node.antrea.io/max-egress-ips";
+/// Addresses kept open behind a block.
+pub const HEADROOM: &str = "holdfast.dev/headroom";
+/// Whether scattered addresses will do.
+pub const CONTIGUOUS: &str = "holdfast.dev/contiguous";
+/// What becomes of the addresses of ordinals that are scaled away.
+pub const WHEN_SCALED: &str = "holdfast.dev/when-scaled";
+/// What becomes of a deleted StatefulSet's addresses.
+pub const WHEN_DELETED: &str = "holdfast.dev/when-deleted";
+/// How long a freed address is kept from others.
+pub const COOL_DOWN: &str = "holdfast.dev/cool-down";
+/// Whether others wait for an address that cools down, even if no other one is left.
+pub const STRICT: &str = "holdfast.dev/strict-cool-down";
+/// The BGP router ID of a Node.
+pub const ROUTER_ID: &str = "node.antrea.io/bgp-router-id";
+/// Addresses in a pool's ranges that it must not give.
+pub const EXCLUDE: &str = "holdfast.dev/exclude";
+/// The Namespaces that may be given addresses of a pool.
+pub const NAMESPACES: &str = "holdfast.dev/namespaces";
+/// How many addresses of a pool each Namespace may hold.
+pub const QUOTA: &str = "holdfast.dev/quota";
+/// The only Node that may host a static Egress IP.
+pub const STATIC_NODE: &str = "holdfast.dev/static-node";
+/// The CIDRs to which an Egress applies.
+pub const DESTINATIONS: &str = "holdfast.dev/destinations";
+/// The CIDRs to which an Egress does not apply.
+pub const EXCLUDED_DESTINATIONS: &str = "holdfast.dev/excluded-destinations";
+/// Which of an Egress's IPs a Pod uses.
+pub const BALANCE: &str = "holdfast.dev/balance";
+/// Whether the Pods of an Egress keep their source ports.
+pub const SOURCE_PORTS: &str = "holdfast.dev/source-ports";
+/// Lets a pool be deleted that is in use. Only the policies of `deploy/policies` read it.
+pub const DELETE_IN_USE: &str = "holdfast.dev/delete-in-use";
+/// The pools that StatefulSets of a Namespace may name. Only the policies of `deploy/policies` read it.
+pub const ALLOWED_POOLS: &str = "holdfast.dev/allowed-pools";
+/// Whether a pool records the addresses that running Pods have from another IPAM.
+pub const IMPORT: &str = "holdfast.dev/import";
+
+/// The longest selector of Namespaces, in bytes.
+pub const SELECTOR_MAX: usize = 1_024;
+/// The most CIDRs in each list of an Egress. Two full lists of the longest IPv6 CIDRs fit into the ledger's row.
+pub const DESTINATIONS_MAX: usize = 128;
+
+/// The prefixes of which every annotation is known: Holdfast's own, and the one that Antrea has for addresses of Pods.
+const KNOWN: [&str; 2] = ["holdfast.dev", "ipam.antrea.io"];
+/// A prefix of Antrea's that also has annotations which Holdfast does not read.
+const SHARED: &str = "node.antrea.io";
+
+/// What an annotation stands on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Site {
+    /// An object itself.
+    Object(Kind),
+    /// The Pod template of a StatefulSet.
+    PodTemplate,
+}
+
+const POOL_KINDS: &[Site] = &[Site::Object(Kind::IpPool), Site::Object(Kind::ExternalIpPool)];
+
+/// The name of every annotation that is read.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    READ.into_iter().map(|(name, ..)| name)
+}
+
+/// Every annotation that is read, where it counts, and the same in words. Fixed addresses count on Pods only for
+/// Antrea's agents, so that nobody is warned of them in mode `antrea`.
+const READ: [(&str, &[Site], &str); 21] = [
+    (
+        POOLS,
+        &[Site::PodTemplate, Site::Object(Kind::Pod), Site::Object(Kind::Namespace)],
+        "Pod templates (spec.template.metadata), Pods and Namespaces",
+    ),
+    (FIXED, &[Site::PodTemplate, Site::Object(Kind::Pod)], "Pod templates (spec.template.metadata)"),
+    (CAPACITY, &[Site::Object(Kind::Node)], "Nodes"),
+    (ROUTER_ID, &[Site::Object(Kind::Node)], "Nodes"),
+    (HEADROOM, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
+    (CONTIGUOUS, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
+    (WHEN_SCALED, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
+    (WHEN_DELETED, &[Site::Object(Kind::StatefulSet)], "StatefulSets"),
+    (COOL_DOWN, POOL_KINDS, "IPPools and ExternalIPPools"),
+    (STRICT, POOL_KINDS, "IPPools and ExternalIPPools"),
+    (EXCLUDE, POOL_KINDS, "IPPools and ExternalIPPools"),
+    (NAMESPACES, &[Site::Object(Kind::IpPool)], "IPPools"),
+    (QUOTA, &[Site::Object(Kind::IpPool)], "IPPools"),
+    (IMPORT, &[Site::Object(Kind::IpPool)], "IPPools"),
+    (STATIC_NODE, &[Site::Object(Kind::Egress)], "Egresses"),
+    (DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
+    (EXCLUDED_DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
+    (BALANCE, &[Site::Object(Kind::Egress)], "Egresses"),
+    (SOURCE_PORTS, &[Site::Object(Kind::Egress)], "Egresses"),
+    (DELETE_IN_USE, POOL_KINDS, "IPPools and ExternalIPPools"),
+    (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
+];
+
+/// The prefix of an annotation, and its name without that.
+fn parts(name: &str) -> Option<(&str, &str)> {
+    name.split_once('/')
+}
+
+/// Whether any rule looks at an annotation of this name, be it to say that it does nothing.
+pub fn is_read(name: &str) -> bool {
+    parts(name).is_some_and(|(prefix, own_name)| {
+        KNOWN.contains(&prefix) || prefix == SHARED || has_misspelt_prefix(prefix, own_name)
+    })
+}
+
+/// Whether this is an annotation that is read but for a few letters of its prefix. The rest must be the same: any
+/// project may have similar ones.
+fn has_misspelt_prefix(prefix: &str, own_name: &str) -> bool {
+    let mut known = READ.iter().filter_map(|(known, ..)| parts(known));
+    known.any(|(known, its_name)| its_name == own_name && nearest(prefix, [known]).is_some())
+}
+
+/// Why an annotation of ours or Antrea's does nothing where it stands; `None` if it counts there, or is none of these.
+pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
+    if let Some((_, sites, places)) = READ.iter().find(|(known, ..)| *known == name) {
+        return (!sites.contains(&site)).then(|| format!("has no effect here: it applies only to {places}"));
+    }
+    let (prefix, own_name) = parts(name).filter(|_| is_read(name))?;
+    // Without the prefix: that may be the wrong part.
+    let without_prefix = |known: &'static str| parts(known).map_or(known, |(_, own_name)| own_name);
+    let resembled = nearest(own_name, READ.iter().map(|(known, ..)| without_prefix(known)));
+    let meant = READ.iter().map(|(known, ..)| *known).find(|known| Some(without_prefix(known)) == resembled);
+    // An annotation of a shared prefix is misspelt only if it resembles one that is read.
+    let is_misspelt = KNOWN.contains(&prefix) || meant.is_some();
+    is_misspelt.then(|| format!("is not a known annotation{}", did_you_mean(meant)))
+}
+
+/// What [`is_object_name`] takes.
+pub const NAME_ALLOWED: &str =
+    "lower-case letters, digits, '-' and '.', beginning and ending with a letter or digit, at most 253 characters";
+
+/// Why an annotation, or one item of it, cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    /// The value or the item.
+    pub value: String,
+    /// What would be allowed.
+    pub allowed: String,
+}
+
+impl Fault {
+    pub(super) fn new(value: &str, allowed: impl Into<String>) -> Fault {
+        Fault { value: value.to_owned(), allowed: allowed.into() }
+    }
+}
+
+/// The path of an annotation below `metadata` or a template's.
+pub(super) fn field(at: &str, key: &str) -> String {
+    format!("{at}.annotations[{key}]")
+}
+
+/// Whether the Kubernetes API would take it as the name of an object that has any (a DNS-1123 subdomain).
+pub fn is_object_name(name: &str) -> bool {
+    let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let label =
+        |label: &str| !label.is_empty() && !label.starts_with('-') && !label.ends_with('-') && label.bytes().all(inner);
+    name.len() <= 253 && name.split('.').all(label)
+}
+
+pub(super) fn items(value: &str) -> impl Iterator<Item = &str> {
+    value.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Refuses a list that is longer than the ledger takes.
+pub(super) fn short<T>(list: Vec<T>, most: usize) -> Result<Vec<T>, Fault> {
+    let is_short = list.len() <= most;
+    if is_short { Ok(list) } else { Err(Fault::new(&format!("{} items", list.len()), format!("at most {most}"))) }
+}
+
+/// A list of pool names, each once.
+pub fn pools(value: &str) -> Result<Vec<Name>, Fault> {
+    let mut seen = BTreeSet::new();
+    let name = |item| {
+        if !is_object_name(item) {
+            return Err(Fault::new(item, format!("names of IPPools, comma-separated: {NAME_ALLOWED}")));
+        }
+        if !seen.insert(item) {
+            return Err(Fault::new(item, "each pool may be listed only once"));
+        }
+        Ok(item.into())
+    };
+    items(value).map(name).collect::<Result<Vec<Name>, Fault>>().and_then(|names| short(names, ReserveSpec::POOLS_MAX))
+}
+
+/// A list of addresses, each once.
+pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
+    let mut seen = BTreeSet::new();
+    let address = |item: &str| {
+        let address = address::parse(item).map_err(|bad| {
+            let allowed = match bad {
+                BadAddress::Mapped(_) | BadAddress::Zone(_) | BadAddress::Prefix(_) => bad.to_string(),
+                BadAddress::NoAddress | BadAddress::Spaces => "IPv4 or IPv6 addresses, comma-separated".to_owned(),
+            };
+            Fault::new(item, allowed)
+        })?;
+        if !seen.insert(address) {
+            return Err(Fault::new(item, "each address may be listed only once"));
+        }
+        Ok(address)
+    };
+    let addresses = items(value).map(address).collect::<Result<Vec<IpAddr>, Fault>>()?;
+    short(addresses, ReserveSpec::FIXED_MAX)
+}
+
+/// A list of addresses, CIDRs and `FIRST-LAST` ranges. A CIDR means all of its addresses.
+pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
+    const ALLOWED: &str =
+        "addresses, CIDRs and ranges, comma-separated, such as 10.0.0.7, 10.0.0.16/28, 10.0.0.40-10.0.0.49";
+    let range = |item: &str| {
+        if item.contains('/') {
+            return pool_spec::network(item).ok_or_else(|| Fault::new(item, ALLOWED));
+        }
+        let end = |text: &str| {
+            address::parse(text.trim()).map_err(|bad| match bad {
+                BadAddress::Mapped(_) | BadAddress::Zone(_) => Fault::new(item, bad.to_string()),
+                _ => Fault::new(item, ALLOWED),
+            })
+        };
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        let ascending = "a range of one IP family, with the lower address first";
+        Range::new(end(first)?, end(last)?).ok_or_else(|| Fault::new(item, ascending))
+    };
+    short(items(value).map(range).collect::<Result<Vec<Range>, Fault>>()?, Extended::EXCLUDE_MAX)
+}
+
+/// How many addresses to keep open behind a block.
+pub fn headroom(value: &str) -> Result<u32, Fault> {
+    let most = ReserveSpec::HEADROOM_MAX;
+    let number = value.parse().ok().filter(|number| *number <= most);
+    number.ok_or_else(|| Fault::new(value, format!("an integer from 0 to {most}")))
+}
+
+/// Whether a block is required.
+pub fn contiguous(value: &str) -> Result<Contiguity, Fault> {
+    match value {
+        "required" => Ok(Contiguity::Required),
+        "preferred" => Ok(Contiguity::Preferred),
+        _ => Err(Fault::new(value, "required or preferred")),
+    }
+}
+
+/// What becomes of the addresses of ordinals that are scaled away.
+pub fn when_scaled(value: &str) -> Result<Retention, Fault> {
+    match value {
+        "retain" => Ok(Retention::Retain),
+        "release" => Ok(Retention::Release),
+        _ => after(value, "retain, release or "),
+    }
+}
+
+/// What becomes of a deleted StatefulSet's addresses.
+pub fn when_deleted(value: &str) -> Result<Retention, Fault> {
+    match value {
+        "release" => Ok(Retention::Release),
+        _ => after(value, "release or "),
+    }
+}
+
+fn after(value: &str, else_allowed: &str) -> Result<Retention, Fault> {
+    let millis = duration::parse(value);
+    millis.map(Retention::After).ok_or_else(|| Fault::new(value, format!("{else_allowed}{}", duration::ALLOWED)))
+}
+
+/// How many Egress addresses a Node may host. Numbers that are out of bounds are allowed.
+pub fn capacity(value: &str) -> Result<i64, Fault> {
+    value.parse().map_err(|_| Fault::new(value, "an integer"))
+}
+
+/// Reads [`ROUTER_ID`].
+pub fn router_id(value: &str) -> Result<Ipv4Addr, Fault> {
+    let id = value.trim().parse::<Ipv4Addr>().ok().filter(|id| !id.is_unspecified());
+    id.ok_or_else(|| Fault::new(value, "an IPv4 address other than 0.0.0.0"))
+}
+
+/// How long a freed address is kept from others, in milliseconds.
+pub fn cool_down(value: &str) -> Result<Millis, Fault> {
+    duration::parse(value).ok_or_else(|| Fault::new(value, duration::ALLOWED))
+}
+
+/// Whether a cool-down is strict.
+pub fn strict(value: &str) -> Result<bool, Fault> {
+    value.parse().map_err(|_| Fault::new(value, "true or false"))
+}
+
+/// The labels of the Namespaces that may be given addresses of a pool.
+pub fn namespaces(value: &str) -> Result<Selector, Fault> {
+    if value.len() > SELECTOR_MAX {
+        return Err(Fault::new(value, format!("at most {SELECTOR_MAX} bytes")));
+    }
+    value.parse().map_err(|bad: BadSelector| Fault::new(value, bad.to_string()))
+}
+
+/// How many addresses of a pool each Namespace may hold.
+pub fn quota(value: &str) -> Result<u32, Fault> {
+    value.parse().map_err(|_| Fault::new(value, format!("an integer from 0 to {}", u32::MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults<T: std::fmt::Debug>(read: fn(&str) -> Result<T, Fault>, cases: &[(&str, &str, &str)]) {
+        for (value, item, allowed) in cases {
+            let fault = read(value).expect_err(value);
+            assert_eq!(fault.value, *item, "{value:?}");
+            assert!(fault.allowed.contains(allowed), "{value:?}: {}", fault.allowed);
+        }
+    }
+
+    #[test]
+    fn pools_are_names_in_order() {
+        for (value, names) in [
+            ("a", vec!["a"]),
+            (" b , a ", vec!["b", "a"]),
+            ("a,,b,", vec!["a", "b"]),
+            ("", vec![]),
+            (" , ", vec![]),
+            ("v4.pool-1", vec!["v4.pool-1"]),
+        ] {
+            assert_eq!(pools(value).expect(value), names.into_iter().map(Name::from).collect::<Vec<_>>());
+        }
+        let long = "a".repeat(254);
+        faults(
+            pools,
+            &[
+                ("a,A", "A", "lower-case"),
+                ("a b", "a b", "lower-case"),
+                ("-a", "-a", "lower-case"),
+                ("a..b", "a..b", "lower-case"),
+                (&long, &long, "at most 253"),
+                ("a, b, a", "a", "once"),
+            ],
+        );
+    }
+
+    #[test]
+    fn fixed_addresses_are_of_either_family() {
+        let addresses = fixed(" 10.0.0.5, 2001:db8::5,,10.0.0.6 ").expect("reads");
+        assert_eq!(
+            addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["10.0.0.5", "2001:db8::5", "10.0.0.6"]
+        );
+        assert_eq!(fixed("").expect("reads"), Vec::<IpAddr>::new());
+        faults(
+            fixed,
+            &[
+                ("10.0.0.5,10.0.0.256", "10.0.0.256", "IPv4 or IPv6"),
+                ("10.0.0.5 10.0.0.6", "10.0.0.5 10.0.0.6", "comma-separated"),
+                ("10.0.0.5/24", "10.0.0.5/24", "without a prefix length: write 10.0.0.5"),
+                ("::ffff:10.0.0.5", "::ffff:10.0.0.5", "write 10.0.0.5"),
+                ("::1,0::1", "0::1", "once"),
+            ],
+        );
+    }
+
+    #[test]
+    fn headroom_is_a_bounded_integer() {
+        assert_eq!(headroom("0"), Ok(0));
+        assert_eq!(headroom("65536"), Ok(65_536));
+        faults(headroom, &[("-1", "-1", "0 to 65536"), ("65537", "65537", "0 to 65536"), ("", "", "0 to 65536")]);
+        faults(headroom, &[("3 ", "3 ", "integer"), ("1.5", "1.5", "integer")]);
+    }
+
+    #[test]
+    fn lists_are_bounded() {
+        let pool_list = |count: usize| (0..count).map(|n| format!("p{n}")).collect::<Vec<_>>().join(",");
+        assert_eq!(pools(&pool_list(16)).expect("as long as it may be").len(), 16);
+        faults(pools, &[(&pool_list(17), "17 items", "at most 16")]);
+        let address = |n: u32| std::net::Ipv4Addr::from(0x0a00_0000 + n).to_string();
+        let addresses = |count: u32| (0..count).map(address).collect::<Vec<_>>().join(",");
+        assert_eq!(fixed(&addresses(4_096)).expect("as long as it may be").len(), 4_096);
+        faults(fixed, &[(&addresses(4_097), "4097 items", "at most 4096")]);
+    }
+
+    #[test]
+    fn tenants_are_a_selector_and_a_number() {
+        assert_eq!(namespaces("team=web"), Ok("team=web".parse().expect("is one")));
+        let long = format!("team={}", "a,b".repeat(400));
+        faults(namespaces, &[("team within (a)", "team within (a)", "such as team=web"), (&long, &long, "1024 bytes")]);
+        assert_eq!(quota("12"), Ok(12));
+        faults(quota, &[("-1", "-1", "an integer from 0 to "), ("many", "many", "an integer"), ("", "", "an integer")]);
+    }
+
+    #[test]
+    fn contiguous_is_required_or_preferred() {
+        assert_eq!(contiguous("required"), Ok(Contiguity::Required));
+        assert_eq!(contiguous("preferred"), Ok(Contiguity::Preferred));
+        faults(contiguous, &[("Required", "Required", "required or preferred"), ("true", "true", "required or")]);
+    }
+
+    #[test]
+    fn an_annotation_that_does_nothing_where_it_stands_is_told_with_where_it_counts() {
+        let set = Site::Object(Kind::StatefulSet);
+        let node = Site::Object(Kind::Node);
+        let cases = [
+            (POOLS, Site::PodTemplate, None),
+            (HEADROOM, set, None),
+            ("example.com/headroom", set, None),
+            ("plain", set, None),
+            ("ipam.cilium.io/ip-pool", set, None),
+            ("holdfast.io/headroom", set, Some("is not a known annotation; did you mean holdfast.dev/headroom?")),
+            (
+                "ipam.antrea.com/ippools",
+                Site::PodTemplate,
+                Some("is not a known annotation; did you mean ipam.antrea.io/ippools?"),
+            ),
+            ("ipam.antrea.io/fixed-ips", Site::PodTemplate, Some("is not a known annotation")),
+            // Antrea's agents write these.
+            ("node.antrea.io/mac-address", node, None),
+            ("node.antrea.io/transport-addresses", node, None),
+            ("node.antrea.io/wireguard-public-key", node, None),
+            ("service.antrea.io/external-ip-pool", node, None),
+            (
+                POOLS,
+                set,
+                Some(
+                    "has no effect here: it applies only to Pod templates (spec.template.metadata), Pods and \
+                     Namespaces",
+                ),
+            ),
+            (HEADROOM, Site::PodTemplate, Some("has no effect here: it applies only to StatefulSets")),
+            (COOL_DOWN, set, Some("has no effect here: it applies only to IPPools and ExternalIPPools")),
+            ("holdfast.dev/headrom", set, Some("is not a known annotation; did you mean holdfast.dev/headroom?")),
+            ("holdfast.dev/colour", set, Some("is not a known annotation")),
+            (
+                "holdfast.dev/ippools",
+                Site::PodTemplate,
+                Some("is not a known annotation; did you mean ipam.antrea.io/ippools?"),
+            ),
+            (
+                "ipam.antrea.io/ippool",
+                Site::PodTemplate,
+                Some("is not a known annotation; did you mean ipam.antrea.io/ippools?"),
+            ),
+            (
+                "node.antrea.io/max-egress-ip",
+                node,
+                Some("is not a known annotation; did you mean node.antrea.io/max-egress-ips?"),
+            ),
+        ];
+        for (name, site, expected) in cases {
+            assert_eq!(why_ignored(name, site).as_deref(), expected, "{name} on {site:?}");
+        }
+    }
+
+    #[test]
+    fn retention_is_a_word_or_a_duration() {
+        assert_eq!(when_scaled("retain"), Ok(Retention::Retain));
+        assert_eq!(when_scaled("release"), Ok(Retention::Release));
+        assert_eq!(when_scaled("10m"), Ok(Retention::After(600_000)));
+        assert_eq!(when_deleted("release"), Ok(Retention::Release));
+        assert_eq!(when_deleted("7d"), Ok(Retention::After(604_800_000)));
+        faults(when_scaled, &[("keep", "keep", "retain, release or a duration")]);
+        faults(when_deleted, &[("retain", "retain", "release or a duration"), ("10", "10", "90s")]);
+        assert_eq!(cool_down("90s"), Ok(90_000));
+        assert_eq!((strict("true"), strict("false")), (Ok(true), Ok(false)));
+        faults(strict, &[("yes", "yes", "true or false")]);
+        faults(cool_down, &[("soon", "soon", "a duration")]);
+    }
+}

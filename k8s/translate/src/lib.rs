@@ -1,0 +1,345 @@
+//! Translates Kubernetes objects into ledger commands. Pure: no clock, no API.
+//!
+//! Objects are proposed kind by kind ([`plan`]): pools, Nodes, Pods, reservations, Egresses. Settings, which are not
+//! objects, come before them, and deletions ([`deletions`]) after them. Within a kind the oldest object comes first and
+//! gets the lower addresses: by `creationTimestamp`, then name. Objects without a timestamp follow in input order.
+//!
+//! The meaning of each field and annotation is documented in the module that reads it: [`annotations`], `namespace`,
+//! `networks`, `pool`, `node`, `pod`, `stateful_set`, `egress`, `steering`.
+//! The tests start from manifests, so they are in `k8s/manifests/tests/translate`.
+
+mod accepted;
+pub mod annotations;
+pub mod duration;
+mod egress;
+mod namespace;
+mod networks;
+mod node;
+mod pod;
+mod pool;
+mod stateful_set;
+mod steering;
+mod translated;
+mod uid;
+mod validation;
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_statemachine::command::{
+    DeleteEgress, DeleteNode, DeletePool, Extended, Grant, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant,
+    ReleaseReservation, ReserveSpec, Selector, StatefulSetId,
+};
+use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
+
+pub use accepted::Accepted;
+pub use egress::{readable_steering, selects as egress_selectors, shared_with};
+pub use networks::Surroundings;
+pub use pod::{
+    PodWish, Remains, asks_for, find_ordinal, is_gone as pod_is_gone, member, named_and_used, names_others, remains,
+    wish as pod_wish, wish_among as pod_wish_among,
+};
+pub use pool::check_range_count;
+pub use stateful_set::served_networks;
+pub use steering::check_egress_limits;
+pub use translated::{Extension, Translated, Warning};
+
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::steering::Balance;
+use holdfast_k8s_objects::{LabelSelector, Namespace, Object, ObjectRef};
+
+use networks::Reapplied;
+use uid::uid;
+use validation::Diagnostics;
+
+/// Validates the label selector at this path of an object that the ledger does not record.
+pub fn selector(object: ObjectRef, at: &str, written: &LabelSelector) -> Result<Selector, Vec<FieldProblem>> {
+    let mut diagnostics = Diagnostics::new(object);
+    let selector = diagnostics.selector(at, written);
+    diagnostics.finish(None).map(|_| selector)
+}
+
+/// What a set of objects asks for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// In the order in which they are to be proposed.
+    pub commands: Vec<Command>,
+    /// Every object that the ledger may hold a declaration of, with its UID. Pods that are gone are not among them.
+    pub declared: BTreeMap<ObjectId, Name>,
+    /// What its author should know.
+    pub warnings: Vec<Warning>,
+}
+
+impl Plan {
+    /// Leaves a known StatefulSet as it is if a misspelt annotation may hide its pools. Returns whether it does.
+    fn keep_misspelt(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
+        let Object::StatefulSet(set) = object else { return false };
+        let id = stateful_set::id_of(&set.metadata);
+        let mut annotations =
+            namespace.map(|it| &it.metadata.annotations).into_iter().chain([&set.spec.template.metadata.annotations]);
+        let misspelt = annotations.find_map(networks::find_misspelt_key).filter(|_| around.reserved.contains(&id));
+        let Some((key, meant)) = misspelt else { return false };
+        let on_networks = around.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
+        let declare = |id: &StatefulSetId| (ObjectId::Reservation(id.clone()), uid(object.kind(), &set.metadata));
+        self.declared.extend(on_networks.chain([&id]).map(declare));
+        let text = format!("it is left as it is, because of the annotation {key}: did you mean {meant}?");
+        self.warnings.push(Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text });
+        true
+    }
+
+    /// Declares the reservations of a StatefulSet that only a mistake in a network may hide. Returns whether it has any.
+    fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
+        let Object::StatefulSet(set) = object else { return false };
+        let (id, uid) = (stateful_set::id_of(&set.metadata), uid(object.kind(), &set.metadata));
+        let (layout, count) =
+            (LazyCell::new(|| stateful_set::layout_of(object, namespace, around)), self.declared.len());
+        let on_networks = around.reserved.range(id.on_network("")..).take_while(|of| id.includes(of));
+        for kept in on_networks.filter(|it| layout.keeps_reservation(it)) {
+            if self.declared.insert(ObjectId::Reservation(kept.clone()), uid.clone()).is_none() {
+                let text = format!("the block of {kept} is kept as it is, until all of its networks can be read");
+                self.warnings.push(Warning {
+                    object: object.reference(),
+                    reason: EventReason::AnnotationIgnored,
+                    text,
+                });
+            }
+        }
+        self.declared.len() > count
+    }
+}
+
+/// What an object asks for, in its Namespace (`None`: one without annotations). A Namespace itself asks for nothing.
+pub fn translate(object: &Object, namespace: Option<&Namespace>) -> Result<Translated, Vec<FieldProblem>> {
+    translate_over(Accepted::default(), object, namespace)
+}
+
+/// The same for an object of which the ledger has accepted an earlier version.
+pub fn translate_over(
+    accepted: Accepted,
+    object: &Object,
+    namespace: Option<&Namespace>,
+) -> Result<Translated, Vec<FieldProblem>> {
+    translate_among(accepted, object, namespace, &())
+}
+
+/// The same with the networks that a StatefulSet or a Pod may join.
+pub fn translate_among(
+    accepted: Accepted,
+    object: &Object,
+    namespace: Option<&Namespace>,
+    around: &dyn Surroundings,
+) -> Result<Translated, Vec<FieldProblem>> {
+    let mut diagnostics = Diagnostics::new(object.reference());
+    diagnostics.check_names(object);
+    diagnostics.check_annotations(object);
+    let excluded = accepted.exclude.clone();
+    let action = match object {
+        Object::Namespace(namespace) => {
+            diagnostics.check_namespace(namespace);
+            None
+        }
+        Object::Network(_) => None,
+        Object::IpPool(pool) => {
+            diagnostics.option(&pool.metadata.annotations, annotations::IMPORT, annotations::strict, None, "false");
+            Some(Action::PutPool(pool::ip_pool(pool, accepted.tenants, &mut diagnostics)))
+        }
+        Object::ExternalIpPool(pool) => Some(Action::PutPool(pool::external_ip_pool(pool, &mut diagnostics))),
+        Object::Node(node) => Some(Action::PutNode(node::node(node, &mut diagnostics))),
+        Object::Pod(pod) => pod::pod(pod, namespace, around, &mut diagnostics),
+        Object::StatefulSet(set) => {
+            Some(Action::Reserve(stateful_set::reserve(set, namespace, &accepted, around, &mut diagnostics)))
+        }
+        Object::Egress(egress) => Some(Action::PutEgress(egress::egress(egress, &mut diagnostics))),
+    };
+    let mut extension = Extension::default();
+    match (object, &action) {
+        (_, Some(Action::PutPool(put))) => {
+            extension.exclude = pool::exclude(object.metadata(), put, excluded, &mut diagnostics);
+        }
+        (Object::Node(node), _) => extension.addresses = node::addresses(node),
+        (Object::Egress(egress), Some(Action::PutEgress(put))) => {
+            let steering = readable_steering(egress).0;
+            steering::check_families(&steering, put, around, &mut diagnostics);
+            extension.is_zonal = steering.balance == Balance::Zone;
+        }
+        _ => {}
+    }
+    Ok(Translated { extension, ..diagnostics.finish(action)? })
+}
+
+/// What is wrong with an object by itself, whatever its Namespace says.
+pub fn check(object: &Object) -> Vec<FieldProblem> {
+    translate(object, None).err().unwrap_or_default()
+}
+
+/// The commands that declare all these objects, in order. With one problem there is no plan.
+pub fn plan<'a>(
+    objects: impl IntoIterator<Item = &'a Object>,
+    source: &Source,
+    only_in_term: Option<u64>,
+) -> Result<Plan, Vec<FieldProblem>> {
+    plan_over(&BTreeSet::new(), objects, source, only_in_term)
+}
+
+/// The same for a ledger in which the source has declared these reservations. One on a network that is missing or
+/// unreadable stays declared.
+pub fn plan_over<'a>(
+    reserved: &BTreeSet<StatefulSetId>,
+    objects: impl IntoIterator<Item = &'a Object>,
+    source: &Source,
+    only_in_term: Option<u64>,
+) -> Result<Plan, Vec<FieldProblem>> {
+    let mut objects: Vec<&Object> = objects.into_iter().collect();
+    objects.sort_by_key(|object| {
+        let metadata = object.metadata();
+        let created = metadata.creation_timestamp;
+        // The name decides only between timestamps: the sort is stable, and keeps the reading order of the rest.
+        (object.kind(), created.is_none(), created, created.map(|_| metadata.name.clone()))
+    });
+    let namespaces: BTreeMap<&Name, &Namespace> = objects
+        .iter()
+        .filter_map(|object| match object {
+            Object::Namespace(namespace) => Some((&namespace.metadata.name, namespace)),
+            _ => None,
+        })
+        .collect();
+    let key = |ObjectRef { namespace, name, .. }, kind| Key { kind, namespace: namespace.unwrap_or_default(), name };
+    let around =
+        Reapplied { objects: objects.iter().map(|it| (key(it.reference(), it.kind()), *it)).collect(), reserved };
+    let mut plan = Plan::default();
+    let mut problems = BTreeSet::new();
+    let mut named = BTreeMap::new();
+    for object in objects {
+        let namespace = namespaces.get(&object.metadata().namespace()).copied();
+        problems.extend(pool::check_range_count(object));
+        if plan.keep_misspelt(object, namespace, &around) {
+            continue;
+        }
+        match translate_among(Accepted::default(), object, namespace, &around) {
+            Ok(Translated { action, further, extension, warnings, .. }) => {
+                for action in &further {
+                    if let Action::Reserve(reserve) = action {
+                        plan.declared.insert(ObjectId::Reservation(reserve.id.clone()), reserve.uid.clone());
+                    }
+                }
+                let has_kept = plan.keep_reservations(object, namespace, &around);
+                // A fixed address may belong to the network that cannot be read.
+                let is_unclear =
+                    |it: &Action| has_kept && matches!(it, Action::Reserve(it) if !it.spec.fixed.is_empty());
+                let command = |action| Command { source: source.clone(), only_in_term, action };
+                let actions = action.map(|action| extension.of(action)).into_iter().chain(further);
+                for action in actions.filter(|it| !is_unclear(it)) {
+                    named.extend(pod::only_named(object).map(|addresses| (plan.commands.len(), addresses)));
+                    plan.commands.push(command(action));
+                }
+                plan.warnings.extend(warnings);
+                plan.warnings.extend(pod::unread_addresses(object));
+                plan.warnings.extend(pool::warn_of_import(object));
+                plan.declared.extend(declared(object));
+            }
+            Err(found) => problems.extend(found),
+        }
+    }
+    plan.commands = pods_after_their_templates(plan.commands, &named);
+    let egresses = plan.commands.iter().filter_map(|command| match &command.action {
+        Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => Some(put),
+        _ => None,
+    });
+    plan.warnings.extend(egress::shared_among(egresses));
+    if problems.is_empty() { Ok(plan) } else { Err(problems.into_iter().collect()) }
+}
+
+/// Moves each Pod behind the StatefulSets that was made from the fixed addresses which its StatefulSet has now. If it
+/// were bound first, it would seem to use the address that its ordinal gives up next (R7.8). `named` has the addresses
+/// of Pods by the position of their commands.
+fn pods_after_their_templates(commands: Vec<Command>, named: &BTreeMap<usize, Vec<IpAddr>>) -> Vec<Command> {
+    let specs: BTreeMap<&StatefulSetId, &ReserveSpec> = commands
+        .iter()
+        .filter_map(|command| match &command.action {
+            Action::Reserve(reserve) => Some((&reserve.id, &reserve.spec)),
+            _ => None,
+        })
+        .collect();
+    let rank = |(at, command): (usize, &Command)| match &command.action {
+        Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, ordinal)), .. }), .. }) => {
+            let spec = specs.get(id).filter(|spec| spec.wanted().contains(ordinal));
+            u8::from(spec.is_some_and(|spec| named.get(&at) == Some(&spec.fixed)))
+        }
+        Action::PutEgress(_) | Action::Extended(Extended::ZonalEgress(_)) => 2,
+        _ => 0,
+    };
+    let ranks: Vec<u8> = commands.iter().enumerate().map(rank).collect();
+    let mut ranked: Vec<(u8, Command)> = ranks.into_iter().zip(commands).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, command)| command).collect()
+}
+
+/// The declaration that the ledger may hold of an object, with its UID; `None` for a Namespace and a Pod that is gone.
+pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
+    let metadata = object.metadata();
+    let name = metadata.name.clone();
+    let id = match object {
+        Object::Namespace(_) | Object::Network(_) => return None,
+        Object::Pod(pod) if pod::is_gone(pod) => return None,
+        Object::IpPool(_) => ObjectId::Pool(PoolId { kind: PoolKind::IpPool, name }),
+        Object::ExternalIpPool(_) => ObjectId::Pool(PoolId { kind: PoolKind::ExternalIpPool, name }),
+        Object::Node(_) => ObjectId::Node(name),
+        Object::Pod(_) => ObjectId::Pod(metadata.namespace(), name),
+        Object::StatefulSet(_) => ObjectId::Reservation(StatefulSetId { namespace: metadata.namespace(), name }),
+        Object::Egress(_) => ObjectId::Egress(name),
+    };
+    Some((id, uid(object.kind(), metadata)))
+}
+
+/// The objects of this source in the ledger that are no longer declared, with the UID recorded: what a directory
+/// that is watched, or `--prune`, is to delete. One that is declared with another UID is replaced by its own Put.
+pub fn gone(tables: &Tables, source: &Source, declared: &BTreeMap<ObjectId, Name>) -> Vec<(ObjectId, Name)> {
+    let pools = tables.pools().iter().map(|(id, row)| (&row.source, ObjectId::Pool(id.clone()), &row.wanted.uid));
+    let reservations = tables
+        .reservations()
+        .iter()
+        .filter(|(id, row)| row.spec.is_some() || tables.is_adopted(id))
+        .map(|(id, row)| (&row.source, ObjectId::Reservation(id.clone()), &row.uid));
+    let egresses = tables.egresses().iter().map(|(name, row)| (&row.source, ObjectId::Egress(name.clone()), &row.uid));
+    let nodes = tables.nodes().iter().map(|(name, row)| (&row.source, ObjectId::Node(name.clone()), &row.uid));
+    let objects = pools.chain(reservations).chain(egresses).chain(nodes);
+    let objects = objects.filter(|(of, ..)| *of == source).map(|(_, id, uid)| (id, uid.clone()));
+    let bound = tables.ordinals().values().filter_map(|row| row.pod).map(|bound| (bound.source, bound.pod));
+    let outside = tables.grants().values().filter_map(|grant| match grant.holder {
+        Holder::Pod { pod, source } => Some((source, pod)),
+        _ => None,
+    });
+    let pods = bound.chain(outside).filter(|(of, _)| of == source);
+    let pods = pods.map(|(_, pod)| (ObjectId::Pod(pod.namespace, pod.name), pod.uid));
+    // Once each, though a Pod can be bound and hold several addresses.
+    let gone: BTreeSet<(ObjectId, Name)> = objects.chain(pods).filter(|(id, _)| !declared.contains_key(id)).collect();
+    gone.into_iter().collect()
+}
+
+/// The commands that delete these objects, each only with the UID given. Egresses first, so that none is moved on
+/// its way out, pools last, so that none is retired for the sake of what goes with it.
+pub fn deletions(gone: &[(ObjectId, Name)], source: &Source, only_in_term: Option<u64>) -> Vec<Command> {
+    let order = |id: &ObjectId| match id {
+        ObjectId::Egress(_) => 0,
+        ObjectId::Pod(..) => 1,
+        ObjectId::Reservation(_) => 2,
+        ObjectId::Node(_) => 3,
+        ObjectId::Pool(_) => 4,
+    };
+    let mut gone: Vec<&(ObjectId, Name)> = gone.iter().collect();
+    gone.sort_by_key(|(id, _)| (order(id), id));
+    let action = |(id, uid): &(ObjectId, Name)| match (id.clone(), uid.clone()) {
+        (ObjectId::Egress(name), uid) => Action::DeleteEgress(DeleteEgress { name, uid }),
+        (ObjectId::Pod(namespace, name), uid) => {
+            Action::ReleaseGrant(ReleaseGrant { owner: OwnerRef::Pod(namespace, name), uid, revision: None })
+        }
+        (ObjectId::Reservation(id), uid) => Action::ReleaseReservation(ReleaseReservation { id, uid }),
+        (ObjectId::Node(name), uid) => Action::DeleteNode(DeleteNode { name, uid }),
+        (ObjectId::Pool(pool), uid) => Action::DeletePool(DeletePool { pool, uid }),
+    };
+    gone.into_iter().map(|item| Command { source: source.clone(), only_in_term, action: action(item) }).collect()
+}

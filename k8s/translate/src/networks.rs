@@ -1,0 +1,298 @@
+//! Decides which reservation serves each network of a StatefulSet's Pods.
+//!
+//! A network whose IPAM is `holdfast-ipam` gets a reservation of its own. The exception is a network that draws from
+//! the pool of the block which the pool annotation reserves: it uses that block, as it did before cluster version 2.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_cni::Ipam;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::network::{DEFAULT_NETWORK, IPAM_TYPE, NETWORK_STATUS, NETWORKS, Selection, main_plugin};
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::spelling::nearest;
+use holdfast_k8s_objects::{IpPool, Kind, Object, ObjectMeta};
+use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::{Family, Mode, Name, Range, address, pool_spec};
+use serde::Deserialize;
+
+use super::validation::Diagnostics;
+use super::{annotations, pool};
+
+/// The most networks of one StatefulSet that get a reservation.
+const NETWORKS_MAX: usize = 16;
+
+/// The other objects on which the meaning of a StatefulSet or a Pod depends.
+pub trait Surroundings {
+    /// A network, an IPPool or a StatefulSet.
+    fn object(&self, key: &Key) -> Option<Object>;
+
+    /// Whether networks are read at all, so that one which is missing deserves a warning.
+    fn has_networks(&self) -> bool;
+
+    /// Whether the ledger has a declaration of this reservation.
+    fn is_reserved(&self, _: &StatefulSetId) -> bool {
+        false
+    }
+}
+
+/// No other objects.
+impl Surroundings for () {
+    fn object(&self, _: &Key) -> Option<Object> {
+        None
+    }
+
+    fn has_networks(&self) -> bool {
+        false
+    }
+}
+
+/// The objects of manifests.
+impl Surroundings for BTreeMap<Key, &Object> {
+    fn object(&self, key: &Key) -> Option<Object> {
+        self.get(key).map(|object| (*object).clone())
+    }
+
+    fn has_networks(&self) -> bool {
+        true
+    }
+}
+
+/// The objects of manifests, and the reservations that earlier manifests have declared.
+pub(super) struct Reapplied<'a> {
+    pub objects: BTreeMap<Key, &'a Object>,
+    pub reserved: &'a BTreeSet<StatefulSetId>,
+}
+
+impl Surroundings for Reapplied<'_> {
+    fn object(&self, key: &Key) -> Option<Object> {
+        self.objects.object(key)
+    }
+
+    fn has_networks(&self) -> bool {
+        true
+    }
+
+    fn is_reserved(&self, id: &StatefulSetId) -> bool {
+        self.reserved.contains(id)
+    }
+}
+
+/// Which IPAM a network names.
+enum NetworkIpam {
+    /// `holdfast-ipam`, with its pools.
+    Ours(Vec<Name>),
+    Other,
+    /// It has none, or its configuration is on the Nodes.
+    Unknown,
+}
+
+/// A network with a reservation of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Joined {
+    /// `NAME`, or `NAMESPACE:NAME` in another namespace. `@INTERFACE` follows if the network is joined once more.
+    pub label: String,
+    pub interface: Name,
+    pub pools: Vec<Name>,
+}
+
+/// The reservations of a Pod or a Pod template.
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    /// The pools of the reservation that has the StatefulSet's name.
+    pub pools: Vec<Name>,
+    /// The networks that this reservation serves.
+    pub served: Vec<Joined>,
+    pub networks: Vec<Joined>,
+    /// Whether a network is missing or unreadable, so that the rest may be wrong.
+    pub is_partial: bool,
+    /// The networks that name neither pools nor another IPAM, perhaps by mistake.
+    undecided: Vec<String>,
+    pub warnings: Vec<(EventReason, String)>,
+}
+
+impl Layout {
+    /// `annotated` are the pools of the pool annotation.
+    pub fn of(
+        annotations: &BTreeMap<Name, Name>,
+        set: &StatefulSetId,
+        annotated: &[Name],
+        around: &dyn Surroundings,
+    ) -> Layout {
+        let mut layout = Layout { pools: annotated.to_vec(), ..Layout::default() };
+        let selected = Selection::all(annotations, &set.namespace).unwrap_or_else(|allowed| {
+            layout.is_partial = true;
+            layout.warnings.push((EventReason::AnnotationMalformed, format!("the value is not allowed: {allowed}")));
+            Vec::new()
+        });
+        let mut without_pools = Vec::new();
+        for (at, one) in selected.iter().enumerate().filter(|(_, one)| !one.names_addresses()) {
+            let label = choose_label(&selected, at, set, around);
+            let mut pools = match read_ipam(one, around) {
+                Ok(NetworkIpam::Ours(pools)) => pools,
+                Ok(NetworkIpam::Other) => continue,
+                Ok(NetworkIpam::Unknown) => {
+                    layout.undecided.push(label);
+                    continue;
+                }
+                Err(why) => {
+                    layout.is_partial = true;
+                    layout.ignore(&label, &why);
+                    continue;
+                }
+            };
+            if pools.is_empty() {
+                pools = annotated.to_vec();
+                without_pools.push(label.clone());
+            }
+            if pools.is_empty() {
+                layout.ignore(&label, &format!("neither its ipam.pools nor {} names a pool", annotations::POOLS));
+                layout.undecided.push(label);
+            } else if layout.networks.len() == NETWORKS_MAX {
+                layout.ignore(&label, &format!("a StatefulSet has reservations on at most {NETWORKS_MAX} networks"));
+            } else {
+                layout.networks.push(Joined { label, interface: one.interface.clone(), pools });
+            }
+        }
+        if without_pools.len() > 1 && annotated.len() > 1 {
+            let (networks, pools) = (without_pools.join(", "), annotated.join(","));
+            let text = format!(
+                "the networks {networks} name no pools, so each draws from {pools} in this order; to give each its own \
+                 pool, set ipam.pools in its configuration"
+            );
+            layout.warnings.push((EventReason::AnnotationIgnored, text));
+        }
+        layout.share(set, annotated, around);
+        layout
+    }
+
+    /// Whether a reservation on a network stays although it is not in this layout, because a mistake may hide it.
+    pub fn keeps_reservation(&self, id: &StatefulSetId) -> bool {
+        id.network().is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
+    }
+
+    fn ignore(&mut self, label: &str, why: &str) {
+        self.warnings.push((EventReason::AnnotationIgnored, format!("nothing is reserved on network {label}: {why}")));
+    }
+
+    /// Leaves the annotation's block of each family to the first network that draws from its pool, or that has used it so
+    /// far. Takes the pools of the other networks out of the annotation's reservation.
+    fn share(&mut self, set: &StatefulSetId, annotated: &[Name], around: &dyn Surroundings) {
+        if self.networks.is_empty() {
+            return;
+        }
+        let family = |pool: &Name| {
+            let gateway = ip_pool(pool, around).and_then(|pool| address::parse(&pool.spec.subnet_info?.gateway).ok());
+            gateway.map_or(Family::V4, Family::of)
+        };
+        let firsts = Family::ALL.map(|of| annotated.iter().find(|pool| family(pool) == of));
+        for first in firsts.iter().flatten() {
+            let names = |network: &Joined| network.pools.contains(first);
+            let lacks_block = |it: &Joined| names(it) && !around.is_reserved(&set.on_network(&it.label));
+            let at = self.networks.iter().position(lacks_block).or_else(|| self.networks.iter().position(names));
+            if let Some(at) = at.filter(|_| !self.served.iter().any(names)) {
+                self.served.push(self.networks.remove(at));
+            }
+        }
+        let named_by = |networks: &[Joined], pool: &Name| networks.iter().any(|it| it.pools.contains(pool));
+        self.pools.retain(|pool| named_by(&self.served, pool) || !named_by(&self.networks, pool));
+        for pool in self.served.iter().flat_map(|network| &network.pools) {
+            if firsts[family(pool) as usize].is_none() && !self.pools.contains(pool) {
+                self.pools.push(pool.clone());
+            }
+        }
+    }
+
+    /// For each fixed address, the network whose pools give it. `None` stands for the annotation's reservation.
+    pub fn owners(&self, fixed: &[IpAddr], around: &dyn Surroundings) -> Vec<Option<usize>> {
+        if self.networks.is_empty() || fixed.is_empty() {
+            return vec![None; fixed.len()];
+        }
+        let own = Some((None, &self.pools)).filter(|(_, pools)| !pools.is_empty());
+        let all = own.into_iter().chain(self.networks.iter().enumerate().map(|(at, it)| (Some(at), &it.pools)));
+        let pools: Vec<(Option<usize>, Option<Vec<Range>>)> =
+            all.flat_map(|(owner, pools)| pools.iter().map(move |pool| (owner, ranges(pool, around)))).collect();
+        let owner = |address: &IpAddr| {
+            let giving = pools.iter().find(|(_, ranges)| ranges.iter().flatten().any(|it| it.contains(*address)));
+            // A pool that is still to be created may give it. If none does, its reservation says so.
+            let unknown = || pools.iter().find(|(_, ranges)| ranges.is_none());
+            giving.or_else(unknown).or(pools.first()).and_then(|(owner, _)| *owner)
+        };
+        fixed.iter().map(owner).collect()
+    }
+
+    /// Reports its warnings about a Pod template.
+    pub fn warn(&self, around: &dyn Surroundings, diagnostics: &mut Diagnostics) {
+        for (reason, text) in self.warnings.iter().filter(|_| around.has_networks()) {
+            diagnostics.warn(*reason, format!("{}: {text}", annotations::field("spec.template.metadata", NETWORKS)));
+        }
+    }
+}
+
+/// Of the interfaces on one network, the first that has no reservation under its own name gets the label without a
+/// name. So reordering them changes no address.
+fn choose_label(all: &[Selection], at: usize, set: &StatefulSetId, around: &dyn Surroundings) -> String {
+    let Selection { namespace, name, .. } = &all[at];
+    let plain = if *namespace == set.namespace { name.to_string() } else { format!("{namespace}:{name}") };
+    let with_interface = |it: &Selection| format!("{plain}@{}", it.interface);
+    let takes_plain = |it: &Selection| {
+        (&it.namespace, &it.name) == (namespace, name) && !around.is_reserved(&set.on_network(&with_interface(it)))
+    };
+    if all.iter().position(takes_plain) == Some(at) { plain } else { with_interface(&all[at]) }
+}
+
+/// An annotation that resembles one which names pools or networks and is missing, with that one.
+pub(super) fn find_misspelt_key(all: &BTreeMap<Name, Name>) -> Option<(&Name, &'static str)> {
+    let missing = [annotations::POOLS, NETWORKS, DEFAULT_NETWORK].into_iter().filter(|it| !all.contains_key(*it));
+    let is_known =
+        |key: &str| annotations::names().chain([NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS]).any(|it| it == key);
+    all.keys().filter(|key| !is_known(key)).find_map(|key| Some((key, nearest(key, missing.clone())?)))
+}
+
+/// Warns of a VM's Pod that expects an `IPAMClaim` to keep its IP on one of our networks.
+pub(super) fn warn_of_claims(pod: &ObjectMeta, around: &dyn Surroundings, diagnostics: &mut Diagnostics) {
+    let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
+    let is_ignored =
+        |it: &&Selection| !it.claim.is_empty() && matches!(read_ipam(it, around), Ok(NetworkIpam::Ours(_)));
+    if let Some(Selection { name, .. }) = selected.iter().find(is_ignored) {
+        let text = format!("ipam-claim-reference has no effect on network {name}: the IP is released with this Pod");
+        diagnostics.warn(EventReason::AnnotationIgnored, text);
+    }
+}
+
+fn read_ipam(one: &Selection, around: &dyn Surroundings) -> Result<NetworkIpam, String> {
+    let key = Key { kind: Kind::Network, namespace: one.namespace.clone(), name: one.name.clone() };
+    let Some(Object::Network(network)) = around.object(&key) else {
+        return Err(format!("{key} was not found, or may not be read"));
+    };
+    let mut config = network.config().map_err(|error| format!("spec.config of {key} is not JSON: {error}"))?;
+    let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else { return Ok(NetworkIpam::Unknown) };
+    match ipam["type"].as_str().unwrap_or_default() {
+        IPAM_TYPE => {}
+        other if other.starts_with("holdfast") || nearest(other, [IPAM_TYPE]).is_some() => {
+            return Err(format!("ipam.type of {key} is {other:?}; did you mean {IPAM_TYPE}?"));
+        }
+        _ => return Ok(NetworkIpam::Other),
+    }
+    let Some(list) = ipam.get("pools").or(ipam.get("ippools")) else {
+        // An unknown key may be a misspelt `pools`.
+        return Ipam::read(ipam).map(|_| NetworkIpam::Ours(Vec::new())).map_err(|error| format!("{key}: {error}"));
+    };
+    let names = Vec::<String>::deserialize(list).map_err(|_| "a list of IPPool names".to_owned());
+    let pools = names.and_then(|names| annotations::pools(&names.join(",")).map_err(|fault| fault.allowed));
+    pools.map(NetworkIpam::Ours).map_err(|allowed| format!("ipam.pools of {key}: {list} is not allowed: {allowed}"))
+}
+
+fn ip_pool(name: &Name, around: &dyn Surroundings) -> Option<Box<IpPool>> {
+    match around.object(&Key::cluster(Kind::IpPool, name.clone()))? {
+        Object::IpPool(pool) => Some(pool),
+        _ => None,
+    }
+}
+
+fn ranges(name: &Name, around: &dyn Surroundings) -> Option<Vec<Range>> {
+    let object = around.object(&Key::cluster(Kind::IpPool, name.clone()))?;
+    let Object::IpPool(pool) = &object else { return None };
+    let put = pool::ip_pool(pool, None, &mut Diagnostics::new(object.reference()));
+    pool_spec::usable_in(Mode::Standalone, &put).ok()
+}

@@ -1,0 +1,299 @@
+//! Translates a Pod into ledger commands.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::network::Selection;
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, Pod};
+use holdfast_statemachine::command::{Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId};
+use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
+
+use super::annotations;
+use super::networks::{self, Joined, Layout, Surroundings};
+use super::translated::Warning;
+use super::uid::uid;
+use super::validation::Diagnostics;
+use super::{namespace, stateful_set};
+
+/// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is being deleted uses
+/// them until the API no longer shows it.
+pub fn is_gone(pod: &Pod) -> bool {
+    matches!(pod.status.phase.as_deref(), Some("Succeeded" | "Failed"))
+}
+
+/// A Pod whose object is gone, as far as anyone knows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remains {
+    /// Its Node.
+    pub node: Option<Name>,
+    /// How long a kubelet that is ready may take to end it, in milliseconds.
+    pub grace: Millis,
+}
+
+impl Remains {
+    /// Those of a Pod of which no version was seen. It counts as one that had the usual grace period.
+    pub const UNKNOWN: Remains = Remains { node: None, grace: 30_000 + KUBELET };
+}
+
+/// How much longer than the grace period a Pod may run on a Node that is Ready.
+///
+/// A Node stays Ready for 50 s after its kubelet fell silent (`--node-monitor-grace-period` of kube-controller-manager).
+/// A kubelet that answers looks for containers of Pods that are gone every 2 s, and may give a `preStop` hook 2 s more
+/// (`housekeepingPeriod` and `minimumGracePeriodInSeconds`). This is more than all of them.
+const KUBELET: Millis = 60_000;
+
+/// What may be left of a Pod whose object is gone. `object` is its last version. `None` if no container of it runs.
+///
+/// Since Kubernetes 1.27 a kubelet writes the phase `Succeeded` or `Failed` before it lets the object go, and it writes
+/// these only when all containers have ended (`mergePodStatus` of its status manager). The Pod garbage collector writes
+/// `Failed` too, but only for Pods whose Node was deleted or is out of service, or that have no Node. So any other last
+/// phase means that the object was deleted by force.
+pub fn remains(object: &Object) -> Option<Remains> {
+    let Object::Pod(pod) = object else { return None };
+    let node = pod.spec.node_name.clone().filter(|node| !node.is_empty())?;
+    if pod.spec.host_network || is_gone(pod) {
+        return None;
+    }
+    let seconds = pod.spec.termination_grace_period_seconds.unwrap_or(30);
+    let grace = u64::try_from(seconds).unwrap_or(0).saturating_mul(1000).saturating_add(KUBELET);
+    Some(Remains { node: Some(node), grace })
+}
+
+/// - A Pod that is gone: its grant is released, whoever owns the Pod now. An orphan keeps its ordinal until then.
+/// - A Pod of a StatefulSet, with pools from its own annotation or else its Namespace's: it is bound to its ordinal.
+///   So it is on each network that has a reservation.
+/// - Any other Pod asks for nothing here: the CNI plugin asks for its address when its network is set up.
+pub(super) fn pod(
+    pod: &Pod,
+    namespace: Option<&Namespace>,
+    around: &dyn Surroundings,
+    diagnostics: &mut Diagnostics,
+) -> Option<Action> {
+    let metadata = &pod.metadata;
+    let uid = uid(Kind::Pod, metadata);
+    if pod.spec.host_network {
+        return None;
+    }
+    if is_gone(pod) {
+        // Whatever its annotations say.
+        let owner = OwnerRef::Pod(metadata.namespace(), metadata.name.clone());
+        return Some(Action::ReleaseGrant(ReleaseGrant { owner, uid, revision: None }));
+    }
+    networks::warn_of_claims(metadata, around, diagnostics);
+    let key = annotations::POOLS;
+    let own = diagnostics.annotation("metadata", &metadata.annotations, key, annotations::pools, None);
+    let set = stateful_set_of(metadata)?;
+    let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None));
+    let id = StatefulSetId { namespace: metadata.namespace(), name: set.clone() };
+    let Layout { pools, mut networks, .. } = Layout::of(&metadata.annotations, &id, &pools, around);
+    keep_reserved(&mut networks, &id, namespace, around);
+    if pools.is_empty() && networks.is_empty() {
+        return None;
+    }
+    let Some(ordinal) = ordinal_of(&metadata.name, &set) else {
+        let text = format!(
+            "the Pod belongs to StatefulSet {set} but is not named {set}-<ordinal>, so it gets no reserved address"
+        );
+        diagnostics.warn(EventReason::UnexpectedName, text);
+        return None;
+    };
+    let own = (!pools.is_empty()).then(|| bound(pod, (id.clone(), ordinal), None, pools));
+    let on = |Joined { label, interface, pools }| bound(pod, (id.on_network(&label), ordinal), Some(interface), pools);
+    let mut all = own.into_iter().chain(networks.into_iter().map(on));
+    let first = all.next();
+    diagnostics.further.extend(all);
+    first
+}
+
+/// Keeps the networks of a Pod that its StatefulSet's template has, too. On one that was added to the Pod alone, by a
+/// webhook or by hot-plug, the Pod would wait for a reservation for ever.
+fn keep_reserved(
+    networks: &mut Vec<Joined>,
+    id: &StatefulSetId,
+    within: Option<&Namespace>,
+    around: &dyn Surroundings,
+) {
+    if !networks.is_empty() {
+        let set = around.object(&Key::stateful_set(id));
+        let reserved = set.map(|set| stateful_set::layout_of(&set, within, around).networks).unwrap_or_default();
+        networks.retain(|network| reserved.iter().any(|it| it.label == network.label));
+    }
+}
+
+/// What a Pod asks for when its Node sets its network up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodWish {
+    /// The UID under which the ledger knows it.
+    pub uid: Name,
+    /// The pools of its own annotation, or else of its Namespace's.
+    pub pools: Vec<Name>,
+    /// The ordinal to which the bridge binds it.
+    pub ordinal: Option<u32>,
+    /// The addresses that it names itself. A Pod with an ordinal has none, because it names those of all ordinals.
+    pub addresses: Vec<IpAddr>,
+    /// The labels of its Namespace.
+    pub namespace_labels: Labels,
+    /// The reservations in which the bridge binds it.
+    pub reservations: Vec<StatefulSetId>,
+    /// Its StatefulSet, if that lacks one of the Pod's networks, and so may be older than the Pod.
+    pub lacking: Option<StatefulSetId>,
+}
+
+/// What a Pod asks for when its Node sets its network up, or what is wrong with its annotations.
+pub fn wish(pod: &Object, within: &Namespace) -> Result<PodWish, Vec<FieldProblem>> {
+    wish_among(pod, within, &())
+}
+
+/// The same with the networks that it may join.
+pub fn wish_among(pod: &Object, within: &Namespace, around: &dyn Surroundings) -> Result<PodWish, Vec<FieldProblem>> {
+    let (metadata, mut diagnostics) = (pod.metadata(), Diagnostics::new(pod.reference()));
+    let own = diagnostics.annotation("metadata", &metadata.annotations, annotations::POOLS, annotations::pools, None);
+    let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(Some(within), None));
+    let (mut ordinal, mut reservations, mut lacking) = (None, Vec::new(), None);
+    if let Some((set, number)) = find_ordinal(metadata) {
+        let id = StatefulSetId { namespace: metadata.namespace(), name: set };
+        let mut layout = Layout::of(&metadata.annotations, &id, &pools, around);
+        let joined = layout.networks.len();
+        keep_reserved(&mut layout.networks, &id, Some(within), around);
+        reservations.extend((!layout.pools.is_empty()).then(|| id.clone()));
+        reservations.extend(layout.networks.iter().map(|network| id.on_network(&network.label)));
+        ordinal = (!reservations.is_empty()).then_some(number);
+        lacking = (layout.networks.len() < joined).then_some(id);
+    }
+    let fixed =
+        || diagnostics.annotation("metadata", &metadata.annotations, annotations::FIXED, annotations::fixed, None);
+    let addresses = ordinal.is_none().then(fixed).flatten().unwrap_or_default();
+    diagnostics.finish(None)?;
+    let namespace_labels = namespace::labels(&metadata.namespace(), Some(within));
+    Ok(PodWish { uid: uid(Kind::Pod, metadata), pools, ordinal, addresses, namespace_labels, reservations, lacking })
+}
+
+/// Binds a Pod, and says what it runs with: R25.8.
+fn bound(pod: &Pod, ordinal: (StatefulSetId, u32), interface: Option<Name>, pools: Vec<Name>) -> Action {
+    let metadata = &pod.metadata;
+    let shown: Vec<IpAddr> = if ordinal.0.network().is_some() {
+        let on_network =
+            pod.shown_addresses().into_iter().filter(|it| it.interface.is_some() && it.interface == interface);
+        on_network.map(|it| it.address).collect()
+    } else {
+        pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok()).collect()
+    };
+    let addresses =
+        Family::ALL.iter().filter_map(|family| shown.iter().copied().find(|it| Family::of(*it) == *family)).collect();
+    let owner = PodOwner {
+        namespace: metadata.namespace(),
+        name: metadata.name.clone(),
+        uid: uid(Kind::Pod, metadata),
+        ordinal: Some(ordinal),
+        interface,
+        ..PodOwner::default()
+    };
+    Action::Grant(Grant { owner: Owner::Pod(owner), kind: PoolKind::IpPool, pools, addresses })
+}
+
+/// Binds the Pod that has the name of an ordinal's Pod to that ordinal, if it may use an address that the ordinal
+/// holds. `held` has these addresses, each with its pool. The Pod may use them in two cases:
+/// - It runs with one of them, whatever its annotations and owners are now.
+/// - It draws from pools, and belongs to that StatefulSet or has no controller any more. One that names its addresses
+///   itself must name one of these.
+///
+/// A Pod of the StatefulSet that has no address yet may have drawn from pools that its Namespace no longer names. So
+/// the Pod may use any of the addresses, if `is_rolled_out` says that all Pods have the newest template: the Pod's own
+/// annotation was not taken away with that.
+pub fn member(
+    object: &Object,
+    namespace: Option<&Namespace>,
+    ordinal: (StatefulSetId, u32),
+    held: &BTreeMap<IpAddr, Name>,
+    is_rolled_out: bool,
+) -> Option<Action> {
+    let Object::Pod(pod) = object else { return None };
+    let metadata = &pod.metadata;
+    if pod.spec.host_network || is_gone(pod) {
+        return None;
+    }
+    let has = pod.status.pod_ips.iter().filter_map(|it| held.get(&address::parse(&it.ip).ok()?));
+    let mut pools: Vec<Name> = has.cloned().collect();
+    let is_of_set = stateful_set_of(metadata).is_some_and(|set| set == ordinal.0.name);
+    let is_nobodys = metadata.controller().is_none();
+    if (is_of_set || is_nobodys) && !names_others(object, |address| held.contains_key(address)) {
+        let mut diagnostics = Diagnostics::new(object.reference());
+        let own =
+            diagnostics.annotation("metadata", &metadata.annotations, annotations::POOLS, annotations::pools, None);
+        let has_own = own.is_some();
+        pools.extend(own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None)));
+        if pools.is_empty() && !has_own && is_of_set && is_rolled_out && pod.status.pod_ips.is_empty() {
+            pools.extend(held.values().cloned());
+        }
+    }
+    let mut seen = BTreeSet::new();
+    pools.retain(|pool| seen.insert(pool.clone()));
+    (!pools.is_empty()).then(|| bound(pod, ordinal, None, pools))
+}
+
+/// Whether a Pod names its addresses itself, and none of which `is_held` is true. Its template is then newer than what
+/// the ledger knows of its StatefulSet.
+pub fn names_others(object: &Object, is_held: impl Fn(&IpAddr) -> bool) -> bool {
+    let Object::Pod(pod) = object else { return false };
+    let named = pod.metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
+    named.is_some_and(|named| !named.is_empty() && !named.iter().any(is_held))
+}
+
+/// Whether a Pod names this address, in its annotation or for one of its networks.
+pub fn asks_for(object: &Object, address: IpAddr) -> bool {
+    let metadata = object.metadata();
+    let fixed = metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
+    let selected = Selection::all(&metadata.annotations, &metadata.namespace()).unwrap_or_default();
+    fixed.into_iter().flatten().chain(selected.iter().flat_map(Selection::list_addresses)).any(|it| it == address)
+}
+
+/// The addresses that a Pod names itself and runs with.
+pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
+    let Object::Pod(pod) = object else { return Vec::new() };
+    let named = pod.metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
+    let Some(named) = named.filter(|_| !is_gone(pod)) else { return Vec::new() };
+    let used = pod.status.pod_ips.iter().filter_map(|it| address::parse(&it.ip).ok());
+    used.filter(|address| named.contains(address)).collect()
+}
+
+/// The addresses that a Pod names itself, if its status shows none of them: it has not started, or has them on a
+/// secondary interface.
+pub(super) fn only_named(object: &Object) -> Option<Vec<IpAddr>> {
+    let Object::Pod(pod) = object else { return None };
+    let named = annotations::fixed(pod.metadata.annotations.get(annotations::FIXED)?).ok()?;
+    (!named.is_empty() && named_and_used(object).is_empty()).then_some(named)
+}
+
+/// Warns of a Pod in a file that names its addresses itself: only a StatefulSet has fixed ones. Pods of the Kubernetes
+/// API are not warned of, since the annotation counts when their Node starts them.
+pub(super) fn unread_addresses(object: &Object) -> Option<Warning> {
+    let Object::Pod(pod) = object else { return None };
+    let names_addresses = pod.metadata.annotations.contains_key(annotations::FIXED);
+    (names_addresses && pod.metadata.controller().is_none()).then(|| {
+        let field = annotations::field("metadata", annotations::FIXED);
+        let text = format!("{field} has no effect here: it applies only to Pod templates (spec.template.metadata)");
+        Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
+    })
+}
+
+/// The StatefulSet and the ordinal of a Pod, if it has them.
+pub fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
+    let set = stateful_set_of(metadata)?;
+    ordinal_of(&metadata.name, &set).map(|ordinal| (set, ordinal))
+}
+
+/// The StatefulSet that controls a Pod.
+fn stateful_set_of(metadata: &ObjectMeta) -> Option<Name> {
+    let owner = metadata.controller()?;
+    let is_set = &*owner.kind == Kind::StatefulSet.name() && owner.api_version.starts_with("apps/");
+    is_set.then(|| owner.name.clone())
+}
+
+/// The number in `<set>-<number>`, as the StatefulSet controller writes it: no sign, no leading zero.
+fn ordinal_of(name: &str, set: &str) -> Option<u32> {
+    let digits = name.strip_prefix(set)?.strip_prefix('-')?;
+    digits.parse().ok().filter(|ordinal: &u32| ordinal.to_string() == digits)
+}

@@ -1,0 +1,171 @@
+//! Translates IPPools and ExternalIPPools into ledger commands. Ranges are validated here with the ledger's own code,
+//! so that a bad range in a file is rejected before anything is applied.
+
+use holdfast_k8s_objects::crds::RANGES_MAX;
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::{ExternalIpPool, IpPool, IpRange, Kind, Object, ObjectMeta, SubnetInfo};
+use holdfast_statemachine::command::{PutPool, RangeSpec, Selector, Subnet, Tenants};
+use holdfast_statemachine::{Millis, PoolId, PoolKind, Range, Rejection, address, pool_spec};
+
+use super::annotations;
+use super::translated::Warning;
+use super::uid::uid;
+use super::validation::Diagnostics;
+
+pub(super) fn ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> PutPool {
+    if pool.spec.subnet_info.is_none() {
+        diagnostics.missing("spec.subnetInfo", "an object with gateway and prefixLength (required for an IPPool)");
+    }
+    let tenants = tenants(&pool.metadata, accepted, diagnostics);
+    let subnet = pool.spec.subnet_info.as_ref();
+    PutPool { tenants, ..put(Kind::IpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics) }
+}
+
+/// Which Namespaces may be given addresses, and how many. Egresses belong to no Namespace, so an ExternalIPPool has no
+/// tenants.
+fn tenants(metadata: &ObjectMeta, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> Tenants {
+    let all = &metadata.annotations;
+    let (former, former_quota) = accepted.map(|it| (it.namespaces, it.quota)).unzip();
+    let namespaces = diagnostics.annotation("metadata", all, annotations::NAMESPACES, annotations::namespaces, former);
+    let quota = |text: &str| annotations::quota(text).map(Some);
+    let quota = diagnostics.annotation("metadata", all, annotations::QUOTA, quota, former_quota);
+    Tenants { namespaces: namespaces.unwrap_or_default(), quota: quota.flatten() }
+}
+
+pub(super) fn external_ip_pool(pool: &ExternalIpPool, diagnostics: &mut Diagnostics) -> PutPool {
+    let node_selector = diagnostics.selector("spec.nodeSelector", &pool.spec.node_selector);
+    let subnet = pool.spec.subnet_info.as_ref();
+    PutPool { node_selector, ..put(Kind::ExternalIpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics) }
+}
+
+fn put(
+    kind: Kind,
+    metadata: &ObjectMeta,
+    written: &[IpRange],
+    subnet_info: Option<&SubnetInfo>,
+    diagnostics: &mut Diagnostics,
+) -> PutPool {
+    let pool_kind = if kind == Kind::IpPool { PoolKind::IpPool } else { PoolKind::ExternalIpPool };
+    let put = PutPool {
+        pool: PoolId { kind: pool_kind, name: metadata.name.clone() },
+        uid: uid(kind, metadata),
+        ranges: ranges(written, diagnostics),
+        subnet: subnet_info.map(subnet),
+        node_selector: Selector::default(),
+        cool_down: cool_down(metadata, diagnostics),
+        strict: strict(metadata, diagnostics),
+        tenants: Tenants::default(),
+    };
+    // Only a complete pool is checked further: a missing part is already reported, and with ranges left out the ledger
+    // would name others by wrong positions.
+    let complete = !written.is_empty() && put.ranges.len() == written.len();
+    if complete
+        && (put.subnet.is_some() || pool_kind == PoolKind::ExternalIpPool)
+        && let Err(Rejection::Malformed { field, value, allowed }) = pool_spec::usable(&put)
+    {
+        diagnostics.refuse(&*field, &value, &*allowed);
+    }
+    put
+}
+
+/// What the pool must not give. No default is safe, because something else has these addresses.
+pub(super) fn exclude(
+    metadata: &ObjectMeta,
+    put: &PutPool,
+    accepted: Option<Vec<Range>>,
+    diagnostics: &mut Diagnostics,
+) -> Vec<Range> {
+    let key = annotations::EXCLUDE;
+    let exclude = diagnostics.annotation("metadata", &metadata.annotations, key, annotations::exclude, accepted);
+    let Some(exclude) = exclude else { return Vec::new() };
+    for item in metadata.annotations.get(key).into_iter().flat_map(|text| text.split(',')) {
+        warn_of_host_bits(&annotations::field("metadata", key), item.trim(), diagnostics);
+    }
+    // Whoever lists the gateway means no more than what the pool does anyway.
+    let gateway = pool_spec::gateway(put).and_then(|gateway| Range::new(gateway, gateway));
+    let written = put.ranges.iter().filter_map(|range| match range {
+        RangeSpec::Cidr(cidr) => pool_spec::network(cidr),
+        RangeSpec::StartEnd(start, end) => Range::new(address::parse(start).ok()?, address::parse(end).ok()?),
+    });
+    let known: Vec<Range> = written.chain(gateway).collect();
+    if let Some(stray) = exclude.iter().find(|it| known.iter().all(|range| range.intersection(**it).is_none())) {
+        let (field, stray) = (annotations::field("metadata", key), stray.brief());
+        diagnostics.warn(
+            EventReason::AnnotationIgnored,
+            format!("{field}: {stray} has no effect: it is outside spec.ipRanges"),
+        );
+    }
+    exclude
+}
+
+/// The limit that the CRD enforces in a cluster. Antrea's CRDs have none, so their pools are not checked.
+pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
+    let count = match object {
+        Object::IpPool(pool) => pool.spec.ip_ranges.len(),
+        Object::ExternalIpPool(pool) => pool.spec.ip_ranges.len(),
+        _ => return None,
+    };
+    let (value, allowed) = (format!("{count} ranges"), format!("at most {RANGES_MAX} ranges"));
+    (count > RANGES_MAX as usize).then(|| FieldProblem::text(&object.reference(), "spec.ipRanges", &value, allowed))
+}
+
+/// Warns of a pool in a file that is to import: only the Kubernetes bridge records what running Pods show.
+pub(super) fn warn_of_import(object: &Object) -> Option<Warning> {
+    let imports = object.metadata().annotations.get(annotations::IMPORT).is_some_and(|value| value == "true");
+    (imports && object.kind() == Kind::IpPool).then(|| {
+        let field = annotations::field("metadata", annotations::IMPORT);
+        let text = format!("{field} has no effect in a file: record IPs in use with `holdfast grant --address`");
+        Warning { object: object.reference(), reason: EventReason::AnnotationIgnored, text }
+    })
+}
+
+fn cool_down(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> Millis {
+    let key = annotations::COOL_DOWN;
+    diagnostics.option(&metadata.annotations, key, annotations::cool_down, None, "0s").unwrap_or(0)
+}
+
+/// Who wants a strict cool-down, however it is spelt, does not want addresses to be given too early.
+fn strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
+    let key = annotations::STRICT;
+    diagnostics.option(&metadata.annotations, key, annotations::strict, Some(true), "true").unwrap_or(false)
+}
+
+fn subnet(info: &SubnetInfo) -> Subnet {
+    Subnet { gateway: info.gateway.clone(), prefix_length: info.prefix_length, vlan: info.vlan }
+}
+
+fn ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<RangeSpec> {
+    const EITHER: &str = "either cidr, or start and end";
+    if written.is_empty() {
+        diagnostics.missing("spec.ipRanges", "at least one range");
+    }
+    let mut ranges = Vec::new();
+    for (i, range) in written.iter().enumerate() {
+        let at = format!("spec.ipRanges[{i}]");
+        match (&range.cidr, &range.start, &range.end) {
+            (Some(cidr), None, None) => {
+                warn_of_host_bits(&format!("{at}.cidr"), cidr, diagnostics);
+                ranges.push(RangeSpec::Cidr(cidr.clone()));
+            }
+            (None, Some(start), Some(end)) => ranges.push(RangeSpec::StartEnd(start.clone(), end.clone())),
+            (Some(cidr), ..) => diagnostics.refuse(format!("{at}.cidr"), cidr, format!("{EITHER}, not both")),
+            (None, Some(_), None) => diagnostics.missing(format!("{at}.end"), EITHER),
+            (None, None, Some(_)) => diagnostics.missing(format!("{at}.start"), EITHER),
+            (None, None, None) => diagnostics.missing(at, EITHER),
+        }
+    }
+    ranges
+}
+
+/// `10.0.0.5/24` may be a slip for `10.0.0.5/32`, or for a range that begins there.
+fn warn_of_host_bits(at: &str, cidr: &str, diagnostics: &mut Diagnostics) {
+    let written = cidr.split_once('/').and_then(|(text, length)| Some((address::parse(text).ok()?, length)));
+    if let (Some((written, length)), Some(network)) = (written, pool_spec::network(cidr))
+        && network.first() != written
+    {
+        let network = network.first();
+        let text = format!("{at}: {cidr} has host bits set; using {network}/{length}");
+        diagnostics.warn(EventReason::HostBitsSet, text);
+    }
+}

@@ -1,0 +1,62 @@
+//! The result of translating one object: its action and its warnings.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use holdfast_k8s_objects::ObjectRef;
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_statemachine::command::Extended;
+use holdfast_statemachine::{Action, Range};
+
+/// Something about an object that counts, but maybe not as it was meant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Warning {
+    /// The object.
+    pub object: ObjectRef,
+    /// The reason of the Event that reports it.
+    pub reason: EventReason,
+    /// One line.
+    pub text: String,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.object, self.text)
+    }
+}
+
+/// What one object asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Translated {
+    /// The first action, if it asks for any.
+    pub action: Option<Action>,
+    /// The actions that follow it, for the networks of a StatefulSet or a Pod.
+    pub further: Vec<Action>,
+    /// What cluster version 2 adds to the action.
+    pub extension: Extension,
+    /// What its author should know.
+    pub warnings: Vec<Warning>,
+    /// Annotations that cannot be read, and for which the values last accepted count.
+    pub unread: Vec<FieldProblem>,
+}
+
+/// The addresses that a pool or a Node keeps from being allocated, and whether an Egress is zonal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Extension {
+    pub(super) exclude: Vec<Range>,
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) is_zonal: bool,
+}
+
+impl Extension {
+    /// The object's action with this extension.
+    pub fn of(self, action: Action) -> Action {
+        match action {
+            Action::PutPool(put) => Action::pool_excluding(put, self.exclude),
+            Action::PutNode(put) => Action::node_at(put, self.addresses),
+            Action::PutEgress(put) if self.is_zonal => Action::Extended(Extended::ZonalEgress(put)),
+            action => action,
+        }
+    }
+}

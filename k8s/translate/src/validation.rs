@@ -1,0 +1,183 @@
+//! Collects errors and warnings while an object is translated.
+
+use std::collections::BTreeMap;
+
+use holdfast_k8s_objects::problem::FieldProblem;
+use holdfast_k8s_objects::reasons::EventReason;
+use holdfast_k8s_objects::{Kind, LabelSelector, Namespace, Object, ObjectRef};
+use holdfast_statemachine::command::{Operator, Requirement, Selector};
+use holdfast_statemachine::{Action, Name};
+
+use super::annotations::{self, Fault, Site};
+use super::translated::{Extension, Translated, Warning};
+
+/// Collects the problems and warnings of one object, so that all of them are reported at once.
+pub(super) struct Diagnostics {
+    object: ObjectRef,
+    problems: Vec<FieldProblem>,
+    unread: Vec<FieldProblem>,
+    warnings: Vec<Warning>,
+    /// See [`Translated::further`].
+    pub(super) further: Vec<Action>,
+}
+
+impl Diagnostics {
+    pub(super) fn new(object: ObjectRef) -> Diagnostics {
+        Diagnostics { object, further: Vec::new(), problems: Vec::new(), unread: Vec::new(), warnings: Vec::new() }
+    }
+
+    /// A field holds what it may not: the object is refused.
+    pub(super) fn refuse(&mut self, field: impl Into<String>, value: &str, allowed: impl Into<String>) {
+        self.problems.push(FieldProblem::text(&self.object, field, value, allowed));
+    }
+
+    /// A field that is required is not there: the object is refused.
+    pub(super) fn missing(&mut self, field: impl Into<String>, allowed: impl Into<String>) {
+        self.problems.push(FieldProblem::missing(&self.object, field, allowed));
+    }
+
+    /// The object counts, but maybe not as it was meant.
+    pub(super) fn warn(&mut self, reason: EventReason, text: String) {
+        self.warnings.push(Warning { object: self.object.clone(), reason, text });
+    }
+
+    pub(super) fn finish(self, action: Option<Action>) -> Result<Translated, Vec<FieldProblem>> {
+        let Diagnostics { further, mut problems, unread, warnings, .. } = self;
+        if problems.is_empty() {
+            return Ok(Translated { action, further, extension: Extension::default(), warnings, unread });
+        }
+        problems.extend(unread);
+        Err(problems)
+    }
+
+    /// The value of an annotation that has no safe default. If it cannot be read, the value last accepted counts. If
+    /// there is none, the object is refused.
+    pub(super) fn annotation<T>(
+        &mut self,
+        at: &str,
+        all: &BTreeMap<Name, Name>,
+        key: &str,
+        read: impl FnOnce(&str) -> Result<T, Fault>,
+        accepted: Option<T>,
+    ) -> Option<T> {
+        match read(all.get(key)?) {
+            Ok(value) => Some(value),
+            Err(fault) => {
+                let object = self.object.clone();
+                self.unreadable(&object, at, key, &fault, accepted)
+            }
+        }
+    }
+
+    /// Notes an annotation that cannot be read. Returns the value that counts in its place.
+    fn unreadable<T>(
+        &mut self,
+        object: &ObjectRef,
+        at: &str,
+        key: &str,
+        fault: &Fault,
+        accepted: Option<T>,
+    ) -> Option<T> {
+        let list = if accepted.is_some() { &mut self.unread } else { &mut self.problems };
+        list.push(FieldProblem::text(object, annotations::field(at, key), &fault.value, &*fault.allowed));
+        accepted
+    }
+
+    /// The value of an annotation of the object itself that may be left out. If it cannot be read, `instead` counts,
+    /// which is `used` in words.
+    pub(super) fn option<T>(
+        &mut self,
+        all: &BTreeMap<Name, Name>,
+        key: &str,
+        read: impl FnOnce(&str) -> Result<T, Fault>,
+        instead: Option<T>,
+        used: &str,
+    ) -> Option<T> {
+        match read(all.get(key)?) {
+            Ok(value) => Some(value),
+            Err(Fault { value, allowed }) => {
+                let field = annotations::field("metadata", key);
+                let text = format!("{field}: {value:?} is not allowed: {allowed}; using {used}");
+                self.warn(EventReason::AnnotationMalformed, text);
+                instead
+            }
+        }
+    }
+
+    /// Checks the object's names as the Kubernetes API would.
+    pub(super) fn check_names(&mut self, object: &Object) {
+        let metadata = object.metadata();
+        if !annotations::is_object_name(&metadata.name) {
+            self.refuse("metadata.name", &metadata.name, annotations::NAME_ALLOWED);
+        }
+        if object.kind().namespaced() && !annotations::is_object_name(&metadata.namespace()) {
+            self.refuse("metadata.namespace", &metadata.namespace(), annotations::NAME_ALLOWED);
+        }
+    }
+
+    /// Warns of annotations of ours and Antrea's that do nothing.
+    pub(super) fn check_annotations(&mut self, object: &Object) {
+        // A Pod that is controlled has the annotations of its template: one warning about that is enough.
+        let is_copy = object.kind() == Kind::Pod && object.metadata().controller().is_some();
+        if !is_copy {
+            self.check_site("metadata", &object.metadata().annotations, Site::Object(object.kind()));
+        }
+        if let Object::StatefulSet(set) = object {
+            self.check_site("spec.template.metadata", &set.spec.template.metadata.annotations, Site::PodTemplate);
+        }
+    }
+
+    fn check_site(&mut self, at: &str, all: &BTreeMap<Name, Name>, site: Site) {
+        for key in all.keys() {
+            if let Some(why) = annotations::why_ignored(key, site) {
+                self.warn(EventReason::AnnotationIgnored, format!("{} {why}", annotations::field(at, key)));
+            }
+        }
+    }
+
+    pub(super) fn check_namespace(&mut self, namespace: &Namespace) {
+        self.annotation("metadata", &namespace.metadata.annotations, annotations::POOLS, annotations::pools, None);
+    }
+
+    /// Reads a label selector at this path.
+    pub(super) fn selector(&mut self, at: &str, selector: &LabelSelector) -> Selector {
+        let mut match_expressions = Vec::new();
+        for (i, written) in selector.match_expressions.iter().enumerate() {
+            let at = format!("{at}.matchExpressions[{i}]");
+            let operator = match &*written.operator {
+                "In" => Operator::In,
+                "NotIn" => Operator::NotIn,
+                "Exists" => Operator::Exists,
+                "DoesNotExist" => Operator::DoesNotExist,
+                other => {
+                    self.refuse(format!("{at}.operator"), other, "In, NotIn, Exists or DoesNotExist");
+                    continue;
+                }
+            };
+            let takes_values = matches!(operator, Operator::In | Operator::NotIn);
+            if takes_values && written.values.is_empty() {
+                self.missing(format!("{at}.values"), format!("{} needs at least one value", written.operator));
+            } else if !takes_values && let Some(first) = written.values.first() {
+                self.refuse(format!("{at}.values[0]"), first, format!("{} takes no values", written.operator));
+            }
+            if written.key.is_empty() {
+                self.refuse(format!("{at}.key"), "", "a label key");
+            }
+            let (key, values) = (written.key.clone(), written.values.clone());
+            match_expressions.push(Requirement { key, operator, values });
+        }
+        Selector { match_labels: selector.match_labels.clone(), match_expressions }
+    }
+
+    /// The pools that a Namespace names, for an object in it that names none. If they cannot be read, the pools last
+    /// accepted count. If there are none, the object is refused. The problem names the Namespace.
+    pub(super) fn namespace_pools(&mut self, namespace: Option<&Namespace>, accepted: Option<Vec<Name>>) -> Vec<Name> {
+        let Some(namespace) = namespace else { return Vec::new() };
+        let Some(value) = namespace.metadata.annotations.get(annotations::POOLS) else { return Vec::new() };
+        annotations::pools(value).unwrap_or_else(|fault| {
+            let kind = Kind::Namespace.name().into();
+            let object = ObjectRef { kind, namespace: None, name: namespace.metadata.name.clone() };
+            self.unreadable(&object, "metadata", annotations::POOLS, &fault, accepted).unwrap_or_default()
+        })
+    }
+}
