@@ -1,7 +1,8 @@
 //! The bridge's latency and load measurements. The caller names and exports them as metrics.
 
-use std::sync::{Mutex, PoisonError, Weak};
+use std::sync::Weak;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
@@ -56,12 +57,12 @@ impl Default for Metrics {
 impl Metrics {
     /// The load now. There is none without a leader session.
     pub fn load(&self) -> Load {
-        let session = self.session.lock().unwrap_or_else(PoisonError::into_inner).as_ref().and_then(Weak::upgrade);
+        let session = self.session.lock().as_ref().and_then(Weak::upgrade);
         session.map(|session| session.load()).unwrap_or_default()
     }
 
     /// Takes the load from this session for as long as it lives.
     pub(crate) fn follow(&self, session: Weak<dyn Loaded>) {
-        *self.session.lock().unwrap_or_else(PoisonError::into_inner) = Some(session);
+        *self.session.lock() = Some(session);
     }
 }

@@ -1,10 +1,10 @@
 //! The bridge's state, as `holdfast status` reports it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use holdfast_statemachine::row::AdoptionRow;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub use super::failures::Failures;
@@ -252,7 +252,7 @@ impl Report {
 
     /// Changes the state.
     pub fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.state.lock())
     }
 }
 

@@ -1,11 +1,12 @@
 //! The handle through which reconcilers report to Events, conditions and `holdfast status`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_status::Refusal;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 
 use super::unlisted::Unlisted;
 use crate::diagnostics::report::Report;
@@ -40,18 +41,18 @@ impl Feedback {
 
     /// Why an object is refused, if it is.
     pub fn refusal(&self, key: &Key) -> Option<Refusal> {
-        self.refusals().get(key).map(|(refusal, _)| refusal.clone())
+        self.refusals.lock().get(key).map(|(refusal, _)| refusal.clone())
     }
 
     /// Every object that is refused, and since when.
     pub fn refused(&self) -> Vec<(Key, Timestamp)> {
-        self.refusals().iter().map(|(key, (_, since))| (key.clone(), *since)).collect()
+        self.refusals.lock().iter().map(|(key, (_, since))| (key.clone(), *since)).collect()
     }
 
     /// Notes that an object has been refused since this time. Returns whether that is new.
     pub fn refuse(&self, key: &Key, refusal: Refusal, since: Timestamp) -> bool {
         let message = refusal.message.clone();
-        let mut refusals = self.refusals();
+        let mut refusals = self.refusals.lock();
         if refusals.get(key).is_some_and(|(before, _)| *before == refusal) {
             return false;
         }
@@ -63,7 +64,7 @@ impl Feedback {
 
     /// Notes that an object is not refused. Returns whether that is new.
     pub fn accept(&self, key: &Key) -> bool {
-        let is_new = self.refusals().remove(key).is_some();
+        let is_new = self.refusals.lock().remove(key).is_some();
         if is_new {
             self.report.change(|state| state.refused.remove(key));
         }
@@ -71,12 +72,12 @@ impl Feedback {
     }
 
     pub fn duplicate(&self, pool: &Key) -> Option<String> {
-        self.duplicates.lock().unwrap_or_else(PoisonError::into_inner).get(pool).cloned()
+        self.duplicates.lock().get(pool).cloned()
     }
 
     /// Returns the pools whose message has changed.
     pub fn set_duplicates(&self, now: BTreeMap<Key, String>) -> Vec<Key> {
-        let mut all = self.duplicates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.duplicates.lock();
         let changed = all.keys().chain(now.keys()).filter(|pool| all.get(pool) != now.get(pool)).cloned().collect();
         *all = now;
         changed
@@ -84,15 +85,11 @@ impl Feedback {
 
     /// Forgets an object that is gone.
     pub fn forget(&self, key: &Key) {
-        self.refusals().remove(key);
+        self.refusals.lock().remove(key);
         self.report.change(|state| {
             state.refused.remove(key);
             state.contested.remove(key);
             state.failures.remove(key);
         });
-    }
-
-    fn refusals(&self) -> MutexGuard<'_, BTreeMap<Key, (Refusal, Timestamp)>> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,13 +2,14 @@
 //! repeats them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::Name;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::Receiver;
 
 use super::Event;
@@ -58,12 +59,12 @@ impl NodeProblems {
     /// Begins a leader session.
     pub(crate) fn begin(&self, objects: &Arc<Objects>, feedback: &Arc<Feedback>) {
         let (objects, feedback) = (Arc::downgrade(objects), Arc::downgrade(feedback));
-        *self.state() = State { objects, feedback, nodes: BTreeMap::new() };
+        *self.0.lock() = State { objects, feedback, nodes: BTreeMap::new() };
     }
 
     /// Replaces the problems of a Node, and emits a Warning for each if they are new.
     pub fn report(&self, node: &Name, problems: Vec<String>, now: Instant) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if problems.is_empty() && !state.nodes.contains_key(node) {
             return;
         }
@@ -84,14 +85,10 @@ impl NodeProblems {
 
     /// The Nodes that have problems, ascending.
     pub fn list(&self, now: Instant) -> Vec<(Name, Vec<String>)> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.nodes.retain(|_, it| now.saturating_duration_since(it.at) < EXPIRY);
         let faulty = state.nodes.iter().filter(|(_, it)| !it.problems.is_empty());
         faulty.map(|(node, it)| (node.clone(), it.problems.clone())).collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,10 +5,10 @@
 //! take them into account.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::{Name, Revision};
+use parking_lot::Mutex;
 
 /// What the lists of all IPPools lack, during one leader session.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ pub enum Known {
 impl Unlisted {
     /// Notes what the list of a pool lacks of what the ledger holds at this revision. Returns what has changed.
     pub fn compared(&self, pool: &Name, revision: Revision, sets: BTreeMap<StatefulSetId, Lack>) -> Vec<Change> {
-        let mut pools = self.lock();
+        let mut pools = self.0.lock();
         let compared = pools.entry(pool.clone()).or_default();
         compared.revision = revision;
         let before = std::mem::replace(&mut compared.sets, sets);
@@ -69,7 +69,7 @@ impl Unlisted {
 
     /// What is known of the addresses of a StatefulSet in a pool, of which the newest was granted at this revision.
     pub fn of(&self, pool: &Name, id: &StatefulSetId, granted_at: Revision) -> Known {
-        match self.lock().get(pool) {
+        match self.0.lock().get(pool) {
             Some(compared) if compared.revision >= granted_at => {
                 compared.sets.get(id).map_or(Known::Listed, |lack| Known::Lacks(lack.why.clone()))
             }
@@ -79,13 +79,9 @@ impl Unlisted {
 
     /// The StatefulSets of which a list lacks addresses until somebody acts, and why.
     pub fn lasting(&self) -> BTreeMap<StatefulSetId, String> {
-        let pools = self.lock();
+        let pools = self.0.lock();
         let lacks = pools.values().flat_map(|compared| &compared.sets).filter(|(_, lack)| lack.lasts);
         lacks.map(|(id, lack)| (id.clone(), lack.why.clone())).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Name, Compared>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,13 +1,14 @@
 //! The part of an Egress's status that comes from the gateway rather than the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_selection::Overlaps;
 use holdfast_k8s_status::Realisations;
 use holdfast_statemachine::Name;
+use parking_lot::Mutex;
 
 use super::view::GatewayView;
 use crate::watch::{Objects, WorkQueues};
@@ -47,7 +48,7 @@ impl Findings {
 
     /// Changes the numbers of Pods of some Egresses. After the first call, any other Egress has none.
     pub fn put_selected(&self, counts: BTreeMap<Name, u32>) {
-        let mut selected = self.selected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut selected = self.selected.lock();
         let mut changed = if selected.is_none() { self.objects.cache.keys(Kind::Egress) } else { Vec::new() };
         let all = selected.get_or_insert_default();
         for (name, count) in counts {
@@ -79,7 +80,7 @@ impl Findings {
     }
 
     fn replace<T: PartialEq>(&self, findings: &ByEgress<T>, now: BTreeMap<Name, T>) {
-        let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut findings = findings.lock();
         let changed: Vec<Key> = match &*findings {
             None => self.objects.cache.keys(Kind::Egress),
             Some(before) => {
@@ -93,6 +94,6 @@ impl Findings {
 }
 
 fn find<T: Clone + Default>(findings: &ByEgress<T>, egress: &Name) -> Option<T> {
-    let findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
+    let findings = findings.lock();
     findings.as_ref().map(|all| all.get(egress).cloned().unwrap_or_default())
 }

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_k8s_selection::{PodAddress, PodSelection};
 use holdfast_k8s_status::{Realisation, Realisations};
 use holdfast_statemachine::Name;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::cluster::Cluster;
@@ -75,7 +76,7 @@ impl GatewayView {
     /// it needs. It is whole, and so is the first of each later leader session. A session that has ended sends nothing.
     pub fn subscribe(&self) -> mpsc::UnboundedReceiver<Update> {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut subscription = self.subscription();
+        let mut subscription = self.subscription.lock();
         subscription.updates = Some(sender);
         subscription.has_whole = false;
         self.subscribed.send_replace(());
@@ -99,9 +100,9 @@ impl GatewayView {
     /// Passes a notice to the bridge.
     pub fn notify(&self, notice: Notice) {
         match notice {
-            Notice::Exclusion(node, why) => drop(self.subscription().exclusion_reasons.insert(node, why)),
+            Notice::Exclusion(node, why) => drop(self.subscription.lock().exclusion_reasons.insert(node, why)),
             Notice::Warning(node, text) => {
-                drop(self.subscription().warnings.as_ref().map(|it| it.try_send((node, text))));
+                drop(self.subscription.lock().warnings.as_ref().map(|it| it.try_send((node, text))));
             }
             Notice::BgpConflicts(all) => {
                 self.bgp_conflicts.send_if_modified(|it| std::mem::replace(it, all) != *it);
@@ -111,31 +112,31 @@ impl GatewayView {
 
     /// Why a Node was last excluded from a pool.
     pub(crate) fn exclusion_reason(&self, node: &Name) -> Option<String> {
-        self.subscription().exclusion_reasons.get(node).cloned()
+        self.subscription.lock().exclusion_reasons.get(node).cloned()
     }
 
     /// Receives the warnings about Nodes, in the place of an earlier receiver.
     pub(crate) fn subscribe_to_warnings(&self) -> mpsc::Receiver<(Name, String)> {
         let (sender, receiver) = mpsc::channel(WARNINGS_MAX);
-        self.subscription().warnings = Some(sender);
+        self.subscription.lock().warnings = Some(sender);
         receiver
     }
 
     /// Whether this leader session's watch shows a hostNetwork Pod with this UID and without a `deletionTimestamp`,
     /// whatever its phase. It is false if that is not known.
     pub fn runs_on_host(&self, pod_uid: &str) -> bool {
-        self.subscription().queries.on_host.contains(pod_uid)
+        self.subscription.lock().queries.on_host.contains(pod_uid)
     }
 
     /// For every Egress, how many unfinished Pods it applies to. It is empty until this leader
     /// has listed the Pods.
     pub fn selected_pods(&self) -> BTreeMap<Name, u32> {
-        self.subscription().queries.selected.clone()
+        self.subscription.lock().queries.selected.clone()
     }
 
     /// Which Egress selects a Pod, and why. `None` if no such Pod is scheduled and unfinished.
     pub async fn explain_pod(&self, namespace: &str, name: &str) -> Result<Option<PodSelection>, NotListed> {
-        let explainer = self.subscription().queries.explainer.clone().ok_or(NotListed)?;
+        let explainer = self.subscription.lock().queries.explainer.clone().ok_or(NotListed)?;
         let (reply, answer) = oneshot::channel();
         let request = ExplainRequest { namespace: namespace.into(), name: name.into(), reply };
         // Either channel closes only when the leader session ends.
@@ -145,17 +146,17 @@ impl GatewayView {
 
     /// What a Node's BGP speaker is to do. `None` while this leader does not know.
     pub fn speaker(&self, node: &str) -> Option<SpeakerConfig> {
-        self.subscription().speakers.get(node).cloned()
+        self.subscription.lock().speakers.get(node).cloned()
     }
 
     /// The Nodes whose [`speaker`](GatewayView::speaker) has changed since the last call.
     pub fn take_changed_speakers(&self) -> BTreeSet<Name> {
-        std::mem::take(&mut self.subscription().changed_speakers)
+        std::mem::take(&mut self.subscription.lock().changed_speakers)
     }
 
     /// Changes or removes the BGP configuration of some Nodes, unless the source has ended.
     pub(super) fn put_speakers(&self, source: u64, changes: Vec<(Name, Option<SpeakerConfig>)>) {
-        let mut subscription = self.subscription();
+        let mut subscription = self.subscription.lock();
         if subscription.source != source {
             return;
         }
@@ -170,7 +171,7 @@ impl GatewayView {
 
     /// Changes what queries find, unless the source has ended.
     pub(super) fn share(&self, source: u64, change: impl FnOnce(&mut PodQueries)) {
-        let mut subscription = self.subscription();
+        let mut subscription = self.subscription.lock();
         if subscription.source == source {
             change(&mut subscription.queries);
         }
@@ -188,7 +189,7 @@ impl GatewayView {
 
     /// Sends a change, or the whole to a subscriber that has not had it from this source.
     pub(super) fn send(&self, source: u64, change: Update, whole: impl FnOnce() -> Update) {
-        let mut subscription = self.subscription();
+        let mut subscription = self.subscription.lock();
         let Some(updates) = subscription.updates.as_ref().filter(|_| subscription.source == source) else { return };
         let update = if subscription.has_whole { change } else { whole() };
         let has_news = update.cluster.is_some() || !update.pods.is_empty() || !update.awaited.is_empty();
@@ -196,10 +197,6 @@ impl GatewayView {
             subscription.updates = None;
         }
         subscription.has_whole = true;
-    }
-
-    fn subscription(&self) -> MutexGuard<'_, Subscription> {
-        self.subscription.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -214,14 +211,14 @@ pub struct Source {
 impl Source {
     /// That of a leader session which begins.
     pub fn new(view: Arc<GatewayView>) -> Source {
-        let number = view.subscription().source;
+        let number = view.subscription.lock().source;
         Source { view, number }
     }
 }
 
 impl Drop for Source {
     fn drop(&mut self) {
-        let mut subscription = self.view.subscription();
+        let mut subscription = self.view.subscription.lock();
         subscription.source += 1;
         subscription.queries = PodQueries::default();
         subscription.speakers.clear();

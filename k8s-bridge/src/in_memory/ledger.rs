@@ -1,13 +1,14 @@
 //! An in-memory ledger without Raft.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
 
 use holdfast_statemachine::attachment::{Attach, AttachmentId, PutAgent};
 use holdfast_statemachine::command::{Kubelet, Labels, PutNode};
 use holdfast_statemachine::row::{AdoptionRow, Holder, PodRef};
 use holdfast_statemachine::{Action, Change, Command, Entry, Ledger as Rows, Rejection, Revision, Row, Source};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
@@ -37,7 +38,7 @@ impl InMemory {
 
     /// Makes a ledger that has adopted do so again, as a restore does.
     pub fn restore(&self) {
-        let mut rows = self.0.rows.write().expect("nobody panicked");
+        let mut rows = self.0.rows.write();
         let restored = Rows::from_rows(rows.tables().rows().map(|(key, row)| match row {
             Row::Adoption(row) => (key, Row::Adoption(AdoptionRow { complete: false, restored: true, ..row })),
             row => (key, row),
@@ -97,10 +98,10 @@ impl InMemory {
 
     fn enter(&self, commands: Vec<Command>) -> Outcomes {
         self.0.entries.fetch_add(1, Ordering::Relaxed);
-        let mut rows = self.0.rows.write().expect("nobody panicked");
+        let mut rows = self.0.rows.write();
         let index = rows.tables().clock().revision + 100;
         let applied = rows.apply(&Entry { index, term: 1, proposed_at: 1_796_025_600_000, commands });
-        self.0.changes.lock().expect("nobody panicked").extend(applied.changes);
+        self.0.changes.lock().extend(applied.changes);
         self.0.revision.send_replace(rows.tables().clock().revision);
         applied.outcomes
     }
@@ -124,11 +125,11 @@ impl Ledger for InMemory {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Rows) -> T) -> T {
-        read(&self.0.rows.read().expect("nobody panicked"))
+        read(&self.0.rows.read())
     }
 
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
-        self.0.rows.write().expect("nobody panicked").preview(command)
+        self.0.rows.write().preview(command)
     }
 
     fn revision(&self) -> watch::Receiver<Revision> {
@@ -140,7 +141,7 @@ impl Ledger for InMemory {
     }
 
     fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {
-        let changes = self.0.changes.lock().expect("nobody panicked");
+        let changes = self.0.changes.lock();
         Ok(changes.iter().filter(|change| change.revision > after).take(limit).cloned().collect())
     }
 }

@@ -5,11 +5,11 @@
 //! is then reconciled again in its latest version, and the result is valid for that one pass.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::StatefulSetId;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::addresses_at_risk::AddressesAtRisk;
@@ -78,7 +78,7 @@ impl PodChecks {
     /// Asks which Pods of these ordinals exist. An object has one question at a time: if the previous one is still
     /// open, the object gets another look after its answer anyway.
     pub fn ask(&self, key: &Key, at_risk: AddressesAtRisk) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.questions.contains_key(key) {
             return;
         }
@@ -106,14 +106,14 @@ impl PodChecks {
 
     /// Whether an object's command waits for an answer.
     pub fn has_question(&self, key: &Key) -> bool {
-        self.lock().questions.contains_key(key)
+        self.state.lock().questions.contains_key(key)
     }
 
     /// Whether the object's question is answered for all of these ordinals. The answer is used up.
     ///
     /// It says nothing about an ordinal that has lost its Pod since the question: the Pod's successor may run already.
     pub fn is_answered(&self, key: &Key, at_risk: &AddressesAtRisk) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let answered = match state.questions.get(key) {
             Some(question) if question.open == 0 => state.questions.remove(key),
             _ => None,
@@ -138,7 +138,7 @@ impl PodChecks {
 
     /// Notes ordinals that are about to lose their Pods.
     pub fn unbind(&self, ordinals: impl IntoIterator<Item = Ordinal>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.questions.is_empty() {
             return;
         }
@@ -159,7 +159,7 @@ impl PodChecks {
 
     /// The same, if there is one now.
     pub fn take_due(&self) -> Option<Check> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let waiting = state.due.values().filter(|check| !state.running.contains(&check.namespace));
         let namespace = waiting.min_by_key(|check| check.at)?.namespace.clone();
         state.running.insert(namespace.clone());
@@ -168,7 +168,7 @@ impl PodChecks {
 
     /// Ends a check. `unknown` has the StatefulSets of which not all Pods are known.
     pub fn end(&self, check: Check, unknown: &Unknown) -> Closed {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.running.remove(&check.namespace);
         let mut closed = Closed::default();
         for key in check.objects {
@@ -191,11 +191,6 @@ impl PodChecks {
             }
         }
         closed
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // No change under the lock can be left half done by a panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

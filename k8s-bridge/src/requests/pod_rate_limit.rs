@@ -4,9 +4,9 @@
 //! causes a large pool's status to be written ten times a second.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_statemachine::Name;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::rate_limit::RateLimit;
@@ -37,7 +37,7 @@ impl PodRateLimit {
     /// From when a status of so many bytes may be written because Pods of these Namespaces wait for it. It is enough if
     /// one of the Namespaces has enough left.
     pub fn when(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) -> Instant {
-        let known = self.namespaces();
+        let known = self.namespaces.lock();
         let of = |namespace: &Name| known.get(namespace).map_or(now, |budget| budget.when(now, bytes as u64));
         let first = namespaces.iter().map(of).min().unwrap_or(now);
         first.max(self.all.when(now, bytes as u64))
@@ -46,7 +46,7 @@ impl PodRateLimit {
     /// Counts the bytes of a status that was written because Pods of these Namespaces waited for it.
     pub fn wrote(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) {
         self.all.overdraw(now, bytes as u64);
-        let mut known = self.namespaces();
+        let mut known = self.namespaces.lock();
         known.retain(|_, budget| !budget.is_full(now));
         for namespace in namespaces {
             let new = || RateLimit::new(self.rate / 2, self.rate * BURST);
@@ -57,10 +57,6 @@ impl PodRateLimit {
     /// See [`RateLimit::used`].
     pub fn used(&self, now: Instant) -> f64 {
         self.all.used(now)
-    }
-
-    fn namespaces(&self) -> MutexGuard<'_, BTreeMap<Name, RateLimit>> {
-        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -101,7 +97,7 @@ mod tests {
         // Budgets that are full again are forgotten.
         let later = now + Duration::from_mins(10);
         budget.wrote(later, MIB, &["other".into()].into());
-        assert_eq!(budget.namespaces().len(), 1);
+        assert_eq!(budget.namespaces.lock().len(), 1);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! A client-side rate limit on API requests.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Allows a burst, and then so much each second: of requests, or of bytes. Each taker gets the time from which it may
@@ -35,19 +35,19 @@ impl RateLimit {
 
     /// From when so many units could be used, if nobody else took any before.
     pub fn when(&self, now: Instant, units: u64) -> Instant {
-        let full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner).map_or(now, |at| at.max(now));
+        let full_at = self.full_at.lock().map_or(now, |at| at.max(now));
         now.max((full_at + time_of(units, self.rate)).checked_sub(self.burst).unwrap_or(now))
     }
 
     /// The share of the burst that is in use. It is above 1 while takers wait.
     pub fn used(&self, now: Instant) -> f64 {
-        let full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(now);
+        let full_at = self.full_at.lock().unwrap_or(now);
         full_at.saturating_duration_since(now).div_duration_f64(self.burst)
     }
 
     /// Whether the whole burst is available.
     pub fn is_full(&self, now: Instant) -> bool {
-        self.full_at.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|at| at <= now)
+        self.full_at.lock().is_none_or(|at| at <= now)
     }
 
     /// Counts units that are used now, whatever is left. Later takers wait for them, but because of them never longer
@@ -58,7 +58,7 @@ impl RateLimit {
     }
 
     fn push(&self, now: Instant, later: impl FnOnce(Instant) -> Instant) -> Instant {
-        let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut full_at = self.full_at.lock();
         let after = later(full_at.map_or(now, |full_at| full_at.max(now)));
         *full_at = Some(after);
         after

@@ -10,7 +10,7 @@
 //! is not fencing: a request can still arrive late if the network delays it for longer, or if the process is paused
 //! between the check and the send.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::{PATIENCE, answered, or_absent};
@@ -22,6 +22,7 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use kube::api::PostParams;
 use kube::client::Body;
 use kube::{Api, Client, ResourceExt};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -167,7 +168,7 @@ impl GroupLease {
     /// Whether another Raft cluster's Lease has been the same for its whole duration.
     fn is_over(&self, lease: &Lease) -> bool {
         let version = lease.resource_version().unwrap_or_default();
-        let mut other = self.other.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut other = self.other.lock();
         match &*other {
             Some((seen, since)) if *seen == version => since.elapsed() >= DURATION,
             _ => {

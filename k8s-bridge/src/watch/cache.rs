@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::Live;
@@ -10,6 +10,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Namespace, Object};
 use holdfast_k8s_translate::{self as translate, Remains, Surroundings};
 use holdfast_statemachine::Name;
+use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use super::address_index::AddressIndex;
@@ -252,10 +253,10 @@ impl Cache {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Seen) -> T) -> T {
-        read(&self.seen.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.seen.read())
     }
 
     fn write<T>(&self, write: impl FnOnce(&mut Seen) -> T) -> T {
-        write(&mut self.seen.write().unwrap_or_else(PoisonError::into_inner))
+        write(&mut self.seen.write())
     }
 }

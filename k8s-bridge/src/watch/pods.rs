@@ -1,9 +1,10 @@
 //! Looks up and validates the Pod of a CNI ADD on the leader.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use holdfast_statemachine::Name;
 use holdfast_statemachine::row::PodRef;
+use parking_lot::Mutex;
 
 pub use crate::events::node_problems::NodeProblems;
 use holdfast_k8s_client::{Live, answered};
@@ -39,12 +40,12 @@ pub enum Unserved {
 impl PodView {
     /// Shows the objects of a leader session, until that ends.
     pub(crate) fn show(&self, objects: &Arc<Objects>) {
-        *self.objects.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(objects);
+        *self.objects.lock() = Arc::downgrade(objects);
     }
 
     /// What a Pod of this Node asks for. `pod` has the UID that the container runtime knows, or an empty one.
     pub async fn wish(&self, node: &Name, pod: &PodRef) -> Result<PodWish, Unserved> {
-        let objects = self.objects.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        let objects = self.objects.lock().upgrade();
         let objects = objects.ok_or(Unserved::Unknown("the leader is not watching the Kubernetes API".to_owned()))?;
         let key = Key::pod(&pod.namespace, &pod.name);
         let live = match objects.cache.get(&key) {

@@ -1,11 +1,11 @@
 //! A queue of keys, in the manner of client-go's rate-limiting work queue.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_k8s_client::pause;
 use holdfast_k8s_objects::key::Key;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ impl Queue {
         // A taker that was woken for nothing runs on the thread that woke it, once that one has time. Until then, no other
         // thread can wake it for a key.
         if keys.peek().is_some() {
-            self.lock().due.extend(keys);
+            self.keys.lock().due.extend(keys);
             self.added.notify_one();
         }
     }
@@ -46,7 +46,7 @@ impl Queue {
     /// Makes a key due after a delay, even if it is added and taken before. The earliest of several such times counts.
     pub fn add_after(&self, key: Key, delay: Duration) {
         let at = Instant::now() + delay;
-        let mut keys = self.lock();
+        let mut keys = self.keys.lock();
         if let Some(earlier) = keys.at.insert(key.clone(), at) {
             keys.later.remove(&(earlier, key.clone()));
             if earlier < at {
@@ -63,7 +63,7 @@ impl Queue {
     /// Makes a key due after a pause that grows with each failure in a row.
     pub fn retry(&self, key: Key) {
         let failures = {
-            let mut keys = self.lock();
+            let mut keys = self.keys.lock();
             let failures = keys.failures.entry(key.clone()).or_default();
             *failures += 1;
             *failures - 1
@@ -73,14 +73,14 @@ impl Queue {
 
     /// Ends a key's failures in a row.
     pub fn succeeded(&self, key: &Key) {
-        self.lock().failures.remove(key);
+        self.keys.lock().failures.remove(key);
     }
 
     /// Waits until keys are due, and takes all that are, in their order. There may be one taker at a time.
     pub async fn take(&self) -> Vec<Key> {
         loop {
             let next = {
-                let mut keys = self.lock();
+                let mut keys = self.keys.lock();
                 let now = Instant::now();
                 while keys.later.first().is_some_and(|(at, _)| *at <= now) {
                     let (_, key) = keys.later.pop_first().expect("it was the first a moment ago");
@@ -101,12 +101,7 @@ impl Queue {
 
     /// How many keys are due now.
     pub fn due(&self) -> usize {
-        self.lock().due.len()
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Keys> {
-        // No change under the lock can be left half done by a panic.
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock().due.len()
     }
 }
 
@@ -155,7 +150,7 @@ mod tests {
     fn failures_in_a_row_count_until_a_success() {
         let queue = Queue::default();
         let node = key(Kind::Node, "n");
-        let failures = || queue.lock().failures.get(&node).copied();
+        let failures = || queue.keys.lock().failures.get(&node).copied();
         queue.retry(node.clone());
         queue.retry(node.clone());
         assert_eq!(failures(), Some(2));

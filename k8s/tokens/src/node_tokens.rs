@@ -3,12 +3,13 @@
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_k8s_client::pause;
 use jiff::Timestamp;
 use kube::Client;
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -76,20 +77,20 @@ impl NodeTokens {
         if let Some(why) = jwt.refusal(Timestamp::now()) {
             return Verdict::Refused(why);
         }
-        let trusted = lock(&self.trusted).clone();
+        let trusted = self.trusted.lock().clone();
         // An API server may accept several issuers, and publishes only the first.
         let Some(key) = trusted.keys.key(jwt.issuer(), jwt.key_id()) else {
             self.unknown_key.notify_one();
             return Verdict::Unknown;
         };
         let hash = digest(&SHA256, token.as_bytes()).as_ref().to_vec();
-        if lock(&trusted.verified).contains(&hash) {
+        if trusted.verified.lock().contains(&hash) {
             return Verdict::Accepted(user);
         }
         if key.verify(jwt.signed, jwt.signature).is_err() {
             return Verdict::Refused("the token is not signed by the Kubernetes API server");
         }
-        let mut verified = lock(&trusted.verified);
+        let mut verified = trusted.verified.lock();
         if verified.len() >= VERIFIED_MAX {
             verified.clear();
         }
@@ -128,15 +129,11 @@ impl NodeTokens {
     }
 
     fn trust(&self, keys: &KeySet) {
-        let mut trusted = lock(&self.trusted);
+        let mut trusted = self.trusted.lock();
         if trusted.keys != *keys {
             *trusted = Arc::new(Trusted { keys: keys.clone(), verified: Mutex::default() });
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -208,7 +205,7 @@ mod tests {
 
         fn publish(&self, signer: &Signer) {
             let (x, y) = signer.pair.public_key().as_ref()[1..].split_at(32);
-            *lock(&self.key) = json!({"kty": "EC", "alg": "ES256", "kid": signer.id, "x": encode(x), "y": encode(y)});
+            *self.key.lock() = json!({"kty": "EC", "alg": "ES256", "kid": signer.id, "x": encode(x), "y": encode(y)});
         }
 
         fn start(self: &Arc<Fixture>) -> NodeTokens {
@@ -216,7 +213,7 @@ mod tests {
             let answer = move |request: Request<Body>| {
                 let body = if request.uri().path() == "/openid/v1/jwks" {
                     fixture.fetches.fetch_add(1, Ordering::Relaxed);
-                    let key = lock(&fixture.key).clone();
+                    let key = fixture.key.lock().clone();
                     json!({"keys": [{"alg": "ES512", "kid": "other"}, key]})
                 } else {
                     json!({"issuer": ISSUER})

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_k8s_client::answered;
@@ -10,6 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use kube::api::PostParams;
 use kube::{Api, Client};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ impl Tokens {
 
     /// Who a token names. `None` if the API server does not accept it. The error says why nobody knows.
     pub async fn user(&self, token: &str) -> Result<Option<TokenUser>, String> {
-        let known = self.known().get(token).filter(|known| Timestamp::now() < known.expires).cloned();
+        let known = self.known.lock().get(token).filter(|known| Timestamp::now() < known.expires).cloned();
         if let Some(known) = known.as_ref().filter(|known| known.asked.elapsed() < ASKED_AGAIN) {
             return Ok(Some(known.user.clone()));
         }
@@ -83,7 +83,7 @@ impl Tokens {
 
     /// Makes the place of a token free for another.
     pub fn forget(&self, token: &str) {
-        self.known().remove(token);
+        self.known.lock().remove(token);
     }
 
     async fn review(&self, token: &str) -> Result<Option<TokenUser>, String> {
@@ -105,17 +105,13 @@ impl Tokens {
     }
 
     fn remember(&self, token: &str, known: Known) {
-        let mut all = self.known();
+        let mut all = self.known.lock();
         all.insert(token.to_owned(), known);
         if all.len() > KNOWN_MAX
             && let Some(oldest) = all.iter().min_by_key(|(_, known)| known.asked).map(|(token, _)| token.clone())
         {
             all.remove(&oldest);
         }
-    }
-
-    fn known(&self) -> MutexGuard<'_, HashMap<String, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -154,7 +150,7 @@ mod tests {
             let server = self.clone();
             let answer = move |_: Request<Body>| {
                 server.asked.fetch_add(1, Ordering::Relaxed);
-                let status = server.status.lock().expect("nobody panicked").clone();
+                let status = server.status.lock().clone();
                 std::future::ready(match status {
                     Some(status) => {
                         let body = json!({"metadata": {}, "spec": {}, "status": status}).to_string();
@@ -167,7 +163,7 @@ mod tests {
         }
 
         fn say(&self, status: Option<Value>) {
-            *self.status.lock().expect("nobody panicked") = status;
+            *self.status.lock() = status;
         }
 
         fn asked(&self) -> usize {

@@ -1,11 +1,12 @@
 //! A fake in-memory API server with fault injection.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use http::{Method, Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -86,7 +87,7 @@ impl Api {
 
     /// Writes an object as somebody else would. Returns the result.
     pub fn put(&self, path: &str, change: impl FnOnce(&mut Value)) -> Value {
-        let mut state = self.0.state.lock().expect("nobody panicked");
+        let mut state = self.0.state.lock();
         state.version += 1;
         let version = state.version.to_string();
         let object = state.objects.entry(path.to_owned()).or_insert(Value::Null);
@@ -97,52 +98,52 @@ impl Api {
 
     /// Somebody restores etcd to a state in which an object was like this, its version included.
     pub fn restore(&self, path: &str, object: Value) {
-        self.0.state.lock().expect("nobody panicked").objects.insert(path.to_owned(), object);
+        self.0.state.lock().objects.insert(path.to_owned(), object);
     }
 
     /// The object at a path, or null.
     pub fn get(&self, path: &str) -> Value {
-        self.0.state.lock().expect("nobody panicked").objects.get(path).cloned().unwrap_or_default()
+        self.0.state.lock().objects.get(path).cloned().unwrap_or_default()
     }
 
     /// Somebody deletes an object.
     pub fn remove(&self, path: &str) {
-        self.0.state.lock().expect("nobody panicked").objects.remove(path);
+        self.0.state.lock().objects.remove(path);
     }
 
     /// Makes the next write of an object fail.
     pub fn fail_next(&self, path: &str, code: u16, details: Value) {
-        self.0.state.lock().expect("nobody panicked").answers.push_back((path.to_owned(), code, details));
+        self.0.state.lock().answers.push_back((path.to_owned(), code, details));
     }
 
     /// Refuses all writes of an object's spec with this code, as a webhook or a policy does. Its status can be written.
     pub fn refuse_spec(&self, path: &str, code: u16) {
-        self.0.state.lock().expect("nobody panicked").refused_specs.insert(path.to_owned(), code);
+        self.0.state.lock().refused_specs.insert(path.to_owned(), code);
     }
 
     /// Ends [`Api::refuse_spec`].
     pub fn accept_spec(&self, path: &str) {
-        self.0.state.lock().expect("nobody panicked").refused_specs.remove(path);
+        self.0.state.lock().refused_specs.remove(path);
     }
 
     /// Drops this field from every status that is written, as with a CRD that lacks it.
     pub fn prune(&self, field: Option<&'static str>) {
-        self.0.state.lock().expect("nobody panicked").pruned = field;
+        self.0.state.lock().pruned = field;
     }
 
     /// Gives the next lists of a collection these codes.
     pub fn answer_lists(&self, codes: &[u16]) {
-        self.0.state.lock().expect("nobody panicked").lists.extend(codes);
+        self.0.state.lock().lists.extend(codes);
     }
 
     /// Lets a proxy answer all requests whose path contains a text, with the code 404 and this body.
     pub fn hide(&self, part: &str, body: &str) {
-        self.0.state.lock().expect("nobody panicked").proxied = Some((part.to_owned(), body.to_owned()));
+        self.0.state.lock().proxied = Some((part.to_owned(), body.to_owned()));
     }
 
     /// Ends [`Api::hide`].
     pub fn unhide(&self) {
-        self.0.state.lock().expect("nobody panicked").proxied = None;
+        self.0.state.lock().proxied = None;
     }
 
     /// All requests made so far.
@@ -175,13 +176,13 @@ impl Api {
     }
 
     fn proxied(&self, path: &str) -> Option<String> {
-        let state = self.0.state.lock().expect("nobody panicked");
+        let state = self.0.state.lock();
         state.proxied.as_ref().filter(|(part, _)| path.contains(part.as_str())).map(|(_, body)| body.clone())
     }
 
     /// One page of a collection. The token of the next one is the number of objects before it.
     fn list(&self, path: &str, query: &str) -> (u16, Value) {
-        let mut state = self.0.state.lock().expect("nobody panicked");
+        let mut state = self.0.state.lock();
         if let Some(code) = state.lists.pop_front().filter(|code| *code != 200) {
             return failure(code, &Value::Null);
         }
@@ -196,7 +197,7 @@ impl Api {
     }
 
     fn respond(&self, method: &Method, path: &str, body: &Value, manager: &str) -> (u16, Value) {
-        let mut state = self.0.state.lock().expect("nobody panicked");
+        let mut state = self.0.state.lock();
         if path.contains("events.k8s.io") {
             let path = format!("{path}/{}", body["metadata"]["name"].as_str().unwrap_or_default());
             if *method == Method::POST && state.objects.insert(path, body.clone()).is_some() {

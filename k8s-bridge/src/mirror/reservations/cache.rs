@@ -1,11 +1,12 @@
 //! The cache of Reservation objects.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use holdfast_k8s_client::is_newer;
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::view::View;
 
@@ -19,7 +20,7 @@ pub struct ReservationCache(Mutex<Option<Views>>);
 impl ReservationCache {
     /// All of them. `None` while they are not known, because the API server has not listed them.
     pub fn all(&self) -> MutexGuard<'_, Option<Views>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes a version: one that the watch has shown, or the answer to a request. The newer of two counts.
