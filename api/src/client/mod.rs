@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_backoff::ExponentialBackoff;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -38,8 +39,9 @@ pub const CLUSTER_HEADER: &str = "holdfast-cluster";
 
 /// The pause between two rounds over all endpoints.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// How often the pause of a background call doubles.
-const DOUBLINGS_MAX: usize = 4;
+/// The same for a background call.
+const BACKGROUND_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { min: BACKOFF, max: Duration::from_millis(1_600), jitter: 0.5 };
 /// The timeout per endpoint in the first round, so that a hanging replica costs little. Later rounds allow more.
 const FIRST_ROUND: Duration = Duration::from_secs(5);
 /// The largest answer that is accepted, in bytes. Pages are far smaller, but an explanation names every Node.
@@ -107,7 +109,7 @@ impl Repeat {
     /// The pause after a round in which no endpoint has answered.
     fn pause(self, round: usize) -> Duration {
         if self == Repeat::Background {
-            (BACKOFF * (1 << round.min(DOUBLINGS_MAX))).mul_f64(rand::random_range(0.5..1.0))
+            BACKGROUND_BACKOFF.delay_after(u32::try_from(round).unwrap_or(u32::MAX))
         } else {
             BACKOFF
         }

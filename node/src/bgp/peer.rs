@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use holdfast_api::v1::bgp_config::Peer;
 use holdfast_api::v1::{BgpConfig, BgpPeerStatus};
+use holdfast_backoff::ExponentialBackoff;
 use netgauze_bgp_pkt::notification::{BgpNotificationMessage, CeaseError};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -23,8 +24,8 @@ use super::{messages, other_daemon};
 /// The restart time of all sessions but the last, so a crash leaves routes no longer than a power cut does.
 const RESTART_TIME: Duration = Duration::from_secs(HOLD_SECONDS_MIN as u64);
 /// A router refuses connections for a moment after a session has ended.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { min: Duration::from_millis(50), max: Duration::from_secs(2), jitter: 0.25 };
 /// How long the last session stays up. BGP acknowledges nothing, and a router that sees the close before it has
 /// processed the End-of-RIB drops the routes.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
@@ -93,7 +94,7 @@ impl Task {
         // A new session would stop the router's restart timer, which bounds the routes of the previous agent.
         self.report(State::Idle, "the agent does not know its egress IPs yet");
         drop(desired.wait_for(|it| it.routes.is_some() || !it.has(&self.config, &self.peer)).await);
-        let (mut backoff, mut has_restarted, mut last_error) = (BACKOFF_MIN, true, String::new());
+        let (mut failures, mut has_restarted, mut last_error) = (0_u32, true, String::new());
         let mut router_restart_end = Instant::now();
         loop {
             self.wait_for_other_daemon(peering, desired).await;
@@ -133,7 +134,7 @@ impl Task {
                     // A router that ends each session at once, as for a prefix limit, must not cause a tight reconnect
                     // loop.
                     if began.elapsed() > RESTART_TIME {
-                        backoff = BACKOFF_MIN;
+                        failures = 0;
                     }
                     (error, Some(session))
                 }
@@ -149,9 +150,8 @@ impl Task {
             if let Some(session) = failed {
                 session.close(error.notification()).await;
             }
-            let pause = backoff.mul_f64(rand::random_range(0.75..1.0));
-            drop(timeout(pause, self.unwanted(desired)).await);
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            drop(timeout(BACKOFF.delay_after(failures), self.unwanted(desired)).await);
+            failures = failures.saturating_add(1);
         }
     }
 
@@ -256,7 +256,7 @@ async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> b
             if let Ok(session) = BgpSession::establish(peering, &open, drop).await {
                 return session;
             }
-            sleep(BACKOFF_MIN).await;
+            sleep(BACKOFF.min).await;
         }
     };
     let Ok(mut session) = timeout(RESTART_TIME, connecting).await else { return false };

@@ -9,6 +9,7 @@ use holdfast_api::pace::reconnect_pause;
 use holdfast_api::v1::session_request::Request;
 use holdfast_api::v1::session_response::Response;
 use holdfast_api::v1::{NodeOrder, NodeReport, SessionRequest, SessionResponse, Welcome};
+use holdfast_backoff::ExponentialBackoff;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -101,7 +102,7 @@ async fn keep_open(replica: Replicas, controller: Arc<Controller>, leaders: mpsc
 
 /// Each attempt costs a TLS handshake, and thousands of agents may be refused or time out at once.
 fn backoff(failing_for: Duration) -> Duration {
-    (failing_for / 2).min(BACKOFF_MAX).mul_f64(rand::random_range(0.5..1.0))
+    ExponentialBackoff { min: Duration::ZERO, max: BACKOFF_MAX, jitter: 0.5 }.clamp_and_jitter(failing_for / 2)
 }
 
 async fn open(replica: &Replicas, controller: &Controller, in_use: oneshot::Sender<()>) -> Result<Leader, Status> {
