@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::answered;
+use holdfast_k8s_client::{RequestError, answered};
 use holdfast_k8s_objects::reasons::{EventReason, Urgency};
 use holdfast_k8s_objects::{FIELD_MANAGER, static_pod};
 use jiff::{SignedDuration, Timestamp};
@@ -66,7 +66,12 @@ pub async fn write(unwritten: Unwritten, objects: Arc<Objects>, report: Arc<Repo
 }
 
 /// Creates one Event about an object of a kind that the cache lacks, unless this or a previous leader has done so.
-pub async fn create(client: Client, regarding: ObjectReference, reason: EventReason, note: &str) -> Result<(), String> {
+pub async fn create(
+    client: Client,
+    regarding: ObjectReference,
+    reason: EventReason,
+    note: &str,
+) -> Result<(), RequestError> {
     let mut hasher = DefaultHasher::new();
     (&regarding.uid, reason, note).hash(&mut hasher);
     let mut event = unnamed(Timestamp::now(), regarding, reason, note, &instance());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{Stream, stream};
-use holdfast_k8s_client::answered;
+use holdfast_k8s_client::{RequestError, answered};
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use kube::api::ListParams;
@@ -27,16 +27,13 @@ pub fn service_cidrs(client: Client) -> impl Stream<Item = Option<Vec<IpNet>>> +
 
 /// `None` if the API server does not serve this resource, as before Kubernetes 1.33. That is not an empty list, because
 /// a proxy may answer 404 too.
-async fn list(client: Client) -> Result<Option<Vec<IpNet>>, String> {
-    let list = answered(async {
-        match Api::<ServiceCIDR>::all(client).list(&ListParams::default()).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            list => list.map(Some),
+async fn list(client: Client) -> Result<Option<Vec<IpNet>>, RequestError> {
+    let list = match answered(Api::<ServiceCIDR>::all(client).list(&ListParams::default())).await {
+        Err(error) if error.status_code() == Some(404) => {
+            debug!("the API server does not serve ServiceCIDRs");
+            return Ok(None);
         }
-    });
-    let Some(list) = list.await? else {
-        debug!("the API server does not serve ServiceCIDRs");
-        return Ok(None);
+        list => list?,
     };
     let cidrs = list.items.into_iter().filter_map(|it| it.spec?.cidrs).flatten();
     Ok(Some(cidrs.filter_map(|cidr| cidr.parse().ok()).collect()))
@@ -52,8 +49,8 @@ mod tests {
     async fn an_api_server_without_service_cidrs_is_no_error() {
         let server = fake_api::Api::new();
         server.answer_lists(&[404, 403]);
-        assert_eq!(list(server.client()).await, Ok(None));
+        assert_eq!(list(server.client()).await.ok(), Some(None));
         assert!(list(server.client()).await.is_err());
-        assert_eq!(list(server.client()).await, Ok(Some(Vec::new())));
+        assert_eq!(list(server.client()).await.ok(), Some(Some(Vec::new())));
     }
 }

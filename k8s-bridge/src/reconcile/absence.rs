@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use holdfast_k8s_client::{Pods, Watched, answered, list_all};
+use holdfast_k8s_client::{FailedRequest, Pods, Watched, answered, list_all};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_k8s_objects::{Kind, static_pod};
@@ -47,7 +47,7 @@ struct Listed {
     /// The ledger's revision before the lists began. What changed later is not judged by them.
     since: Revision,
     /// The UID of each Pod by its name, or why the Namespace could not be listed.
-    pods: BTreeMap<Name, Result<BTreeMap<Name, Name>, String>>,
+    pods: BTreeMap<Name, Result<BTreeMap<Name, Name>, FailedRequest>>,
 }
 
 impl<L: Ledger> Reconciler<L> {
@@ -109,7 +109,7 @@ impl<L: Ledger> Reconciler<L> {
             let found = list_all(&pods, |pod| [(Name::from(pod.name_any()), pod.live.uid.clone())]).await;
             let found = found
                 .map(BTreeMap::from_iter)
-                .map_err(|why| format!("failed to list Pods in Namespace {namespace}: {why}"));
+                .map_err(|error| error.with_context(format!("failed to list Pods in Namespace {namespace}")));
             (namespace, found)
         });
         Listed { since, pods: join_all(lists).await.into_iter().collect() }
@@ -130,9 +130,11 @@ impl<L: Ledger> Reconciler<L> {
         };
         let is_reservation = matches!(object, ObjectId::Reservation(_));
         // The UID of the object that exists under this name.
-        let (found, revision) = match listed.pods.get(&key.namespace).filter(|_| key.kind == Kind::Pod) {
-            Some(pods) => (pods.as_ref().map(|pods| pods.get(&key.name).cloned()).map_err(Clone::clone), listed.since),
-            None => (answered(self.objects.fetch(&key)).await.map(|it| it.ok().map(|live| live.uid.clone())), now),
+        let (found, revision) = if let Some(pods) = listed.pods.get(&key.namespace).filter(|_| key.kind == Kind::Pod) {
+            (pods.as_ref().map(|pods| pods.get(&key.name).cloned()).map_err(ToString::to_string), listed.since)
+        } else {
+            let live = answered(self.objects.fetch(&key)).await.map_err(|error| error.to_string());
+            (live.map(|it| it.ok().map(|live| live.uid.clone())), now)
         };
         let found = match found {
             Ok(found) => found,

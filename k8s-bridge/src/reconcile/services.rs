@@ -109,7 +109,7 @@ impl<L: Ledger> Services<L> {
             match list_all(&services, load_balancers_of).await {
                 Ok(found) => return found,
                 Err(error) => {
-                    warn!(error, "failed to list Services; retrying");
+                    warn!(error = error.to_string(), "failed to list Services; retrying");
                     self.report.failed(&format_args!("Services: {error}"));
                     tokio::time::sleep(pause(failures)).await;
                     failures += 1;

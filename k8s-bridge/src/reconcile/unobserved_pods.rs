@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
-use holdfast_k8s_client::{Live, Pods, Watched, answered, list_all};
+use holdfast_k8s_client::{FailedRequest, Live, Pods, Watched, answered, list_all};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::{Owner, StatefulSetId};
@@ -77,7 +77,7 @@ impl<L: Ledger> Reconciler<L> {
         let found = if pods > BY_NAME_MAX {
             match self.find_in_list(namespace, at_risk).await {
                 Ok(found) => found,
-                Err(why) => return at_risk.keys().map(|id| (id.clone(), why.clone())).collect(),
+                Err(why) => return at_risk.keys().map(|id| (id.clone(), why.to_string())).collect(),
             }
         } else {
             self.find_by_name(at_risk, &mut unknown).await
@@ -138,7 +138,7 @@ impl<L: Ledger> Reconciler<L> {
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(pod) => found.extend(pod),
-                Err((id, why)) => drop(unknown.insert(id, why)),
+                Err((id, why)) => drop(unknown.insert(id, why.to_string())),
             }
         }
         found
@@ -149,16 +149,16 @@ impl<L: Ledger> Reconciler<L> {
         id: StatefulSetId,
         ordinal: u32,
         held: BTreeMap<IpAddr, Name>,
-    ) -> Result<Option<Found>, (StatefulSetId, String)> {
+    ) -> Result<Option<Found>, (StatefulSetId, FailedRequest)> {
         let key = Key::pod(&id.namespace, &id.pod_name(ordinal));
         match answered(self.objects.fetch(&key)).await {
             Ok(pod) => Ok(pod.ok().and_then(|pod| self.member(&pod, key, (&id, ordinal), &held))),
-            Err(error) => Err((id, format!("{key}: {error}"))),
+            Err(error) => Err((id, error.with_context(key))),
         }
     }
 
     /// Finds Pods in a list of their Namespace.
-    async fn find_in_list(&self, namespace: &Name, at_risk: &AddressesAtRisk) -> Result<Vec<Found>, String> {
+    async fn find_in_list(&self, namespace: &Name, at_risk: &AddressesAtRisk) -> Result<Vec<Found>, FailedRequest> {
         let pods = Api::<Watched<Pods>>::namespaced(self.objects.client.clone(), namespace);
         let found = list_all(&pods, |pod| {
             let key = pod.key();
@@ -167,7 +167,7 @@ impl<L: Ledger> Reconciler<L> {
                 at_risk.get_key_value(&StatefulSetId { namespace: namespace.clone(), name: set.into() })?;
             self.member(&pod.live, key, (id, ordinal), held.get(&ordinal)?)
         });
-        found.await.map_err(|error| format!("failed to list Pods in Namespace {namespace}: {error}"))
+        found.await.map_err(|error| error.with_context(format!("failed to list Pods in Namespace {namespace}")))
     }
 
     /// The Pod, if it is one of the StatefulSet's and still runs.

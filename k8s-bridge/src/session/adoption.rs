@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::{answered, pause};
+use holdfast_k8s_client::{FailedRequest, answered, pause};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
@@ -171,7 +171,7 @@ impl<L: Ledger> Adoption<L> {
         }
         let gone = match self.vanished_pools().await {
             Ok(gone) => gone,
-            Err(why) => return Ok(Some(why)),
+            Err(error) => return Ok(Some(error.to_string())),
         };
         let restored = Restored { claims: self.claims() };
         let ([used, running, others, external], _) = self.claimed(services).await;
@@ -192,7 +192,7 @@ impl<L: Ledger> Adoption<L> {
     }
 
     /// The pools of the ledger of which the API server says that they are gone.
-    async fn vanished_pools(&self) -> Result<BTreeSet<PoolId>, String> {
+    async fn vanished_pools(&self) -> Result<BTreeSet<PoolId>, FailedRequest> {
         let pools: Vec<PoolId> = self.ledger.read(|ledger| {
             let ours = ledger.tables().pools().iter().filter(|(_, row)| row.source == Source::Kubernetes);
             ours.map(|(pool, _)| pool.clone()).collect()
@@ -201,7 +201,7 @@ impl<L: Ledger> Adoption<L> {
         for pool in pools {
             let key = Key::pool(&pool);
             if self.objects.cache.uid(&key).is_none()
-                && answered(self.objects.fetch(&key)).await.map_err(|why| format!("{key}: {why}"))?.is_err()
+                && answered(self.objects.fetch(&key)).await.map_err(|error| error.with_context(&key))?.is_err()
             {
                 gone.insert(pool);
             }

@@ -43,6 +43,19 @@ pub struct PoolClaims {
     pub left_out: Vec<(Key, String)>,
 }
 
+/// An entry of a pool's status that has no existing owner.
+#[derive(Debug, thiserror::Error)]
+enum EntryError {
+    #[error("{0}")]
+    Malformed(String),
+    #[error("StatefulSet {0} does not exist")]
+    NoStatefulSet(StatefulSetId),
+    #[error("Pod {0}/{1} does not exist")]
+    NoPod(Name, Name),
+    #[error("the entry has no owner")]
+    NoOwner,
+}
+
 impl<L: Ledger> Claims<'_, L> {
     /// Whether the ledger was restored.
     pub fn is_restored(&self) -> bool {
@@ -147,14 +160,14 @@ impl<L: Ledger> Claims<'_, L> {
     }
 
     /// The address and the owner of an entry. The error says why it has no owner that exists.
-    fn read(&self, item: &Value) -> Result<(IpAddr, AdoptedBy), String> {
-        let ListedAddress { address, owner } = ListedAddress::read(item)?;
+    fn read(&self, item: &Value) -> Result<(IpAddr, AdoptedBy), EntryError> {
+        let ListedAddress { address, owner } = ListedAddress::read(item).map_err(EntryError::Malformed)?;
         let pod = owner.pod.as_ref().and_then(|pod| self.running(pod));
         if let Some(set) = &owner.stateful_set {
             let id = StatefulSetId { namespace: set.namespace.clone(), name: set.name.clone() };
             let uid = self.cache.uid(&Key::stateful_set(&id));
             if uid.is_none() && pod.is_none() {
-                return Err(format!("StatefulSet {id} does not exist"));
+                return Err(EntryError::NoStatefulSet(id));
             }
             let (pod, pools) = pod.unzip();
             let (uid, pools) = (uid.unwrap_or_default(), pools.unwrap_or_default());
@@ -165,8 +178,8 @@ impl<L: Ledger> Claims<'_, L> {
         }
         match (owner.name, owner.pod) {
             (Some(name), _) => Ok((address, AdoptedBy::Owner(Owner::Named { name, uid: "".into() }))),
-            (None, Some(pod)) => Err(format!("Pod {}/{} does not exist", pod.namespace, pod.name)),
-            (None, None) => Err("the entry has no owner".to_owned()),
+            (None, Some(pod)) => Err(EntryError::NoPod(pod.namespace, pod.name)),
+            (None, None) => Err(EntryError::NoOwner),
         }
     }
 

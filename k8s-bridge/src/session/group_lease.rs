@@ -71,7 +71,11 @@ impl GroupLease {
 
     /// Takes the Lease unless this Raft cluster has it. Returns the Raft cluster that has it otherwise.
     pub async fn take(&self) -> Result<Result<(), Holder>, String> {
-        if self.writes_until.borrow().is_some() { Ok(Ok(())) } else { answered(self.renew()).await }
+        if self.writes_until.borrow().is_some() {
+            Ok(Ok(()))
+        } else {
+            answered(self.renew()).await.map_err(|error| error.to_string())
+        }
     }
 
     /// Renews the Lease from the moment when it is taken. Returns once another Raft cluster has taken it.
@@ -266,17 +270,19 @@ mod tests {
                 spec: None,
             };
             server.remove("/apis/coordination.k8s.io/v1/namespaces/default/leases/x");
-            objects.replace("x", &PostParams::default(), &object).await.map(drop).map_err(|error| error.to_string())
+            objects.replace("x", &PostParams::default(), &object).await.map(drop)
         };
-        let refused = |written: Result<(), String>| written.is_err_and(|why| why.contains("writes are blocked until"));
+        let refused = |written: Result<(), kube::Error>| {
+            written.is_err_and(|why| why.to_string().contains("writes are blocked until"))
+        };
         assert!(refused(write().await), "it does not hold the Lease");
         assert_eq!(holder(&lease).await, None);
-        assert_eq!(write().await, Ok(()));
+        write().await.expect("it holds the Lease");
         sleep(WRITES).await;
         assert!(objects.get("x").await.is_ok(), "reads pass");
         assert!(refused(write().await), "the last renewal is too old");
         lease.renew().await.expect("is answered").expect("it is its own");
-        assert_eq!(write().await, Ok(()));
+        write().await.expect("it holds the Lease");
     }
 
     #[tokio::test(start_paused = true)]

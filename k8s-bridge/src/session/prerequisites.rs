@@ -95,7 +95,7 @@ pub async fn check(client: &Client, mode: Mode, report: &Report) -> Result<(), U
         match answered(check_once(client, mode)).await {
             Ok(fits) => return fits,
             Err(error) => {
-                warn!(error, "failed to check the mode's prerequisites; retrying");
+                warn!(error = error.to_string(), "failed to check the mode's prerequisites; retrying");
                 report.failed(&error);
             }
         }

@@ -20,7 +20,7 @@ pub use absence::{Absent, or_absent};
 pub use backoff::{Backoff, PAUSE_MAX, pause};
 pub use listing::list_all;
 pub use live::{Live, is_newer};
-pub use response::{PATIENCE, answered, cause};
+pub use response::{FailedRequest, PATIENCE, RequestError, answered, cause};
 pub use watched::{
     Egresses, ExternalIpPools, IpPools, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable, Watched,
     shows_static_pod,

@@ -7,7 +7,7 @@ use kube::api::ListParams;
 use serde::de::DeserializeOwned;
 
 use super::backoff::pause;
-use super::response::{PATIENCE, cause};
+use super::response::{RequestError, answered};
 
 /// Objects on one page.
 const PAGE: u32 = 500;
@@ -19,7 +19,7 @@ const TRIES: u32 = 4;
 /// The list has no resourceVersion, so all its pages show the state that etcd had at the first page. After an error the
 /// same page is asked for again. If that state is no longer kept (code 410), the list restarts: the token that the API
 /// server then offers would continue with a newer state, and miss what has moved between pages.
-pub async fn list_all<K, T, I>(api: &Api<K>, mut keep: impl FnMut(&K) -> I) -> Result<Vec<T>, String>
+pub async fn list_all<K, T, I>(api: &Api<K>, mut keep: impl FnMut(&K) -> I) -> Result<Vec<T>, RequestError>
 where
     K: Clone + DeserializeOwned + Debug,
     I: IntoIterator<Item = T>,
@@ -28,8 +28,8 @@ where
     let mut page = ListParams::default().limit(PAGE);
     let mut failures = 0;
     loop {
-        let why = match tokio::time::timeout(PATIENCE, api.list(&page)).await {
-            Ok(Ok(list)) => {
+        let error = match answered(api.list(&page)).await {
+            Ok(list) => {
                 failures = 0;
                 kept.extend(list.items.iter().flat_map(&mut keep));
                 match list.metadata.continue_.filter(|token| !token.is_empty()) {
@@ -38,18 +38,15 @@ where
                 }
                 continue;
             }
-            Ok(Err(error)) => {
-                if matches!(&error, kube::Error::Api(status) if status.code == 410) {
-                    kept.clear();
-                    page = ListParams::default().limit(PAGE);
-                }
-                cause(&error)
-            }
-            Err(_) => format!("request timed out after {} s", PATIENCE.as_secs()),
+            Err(error) => error,
         };
+        if error.status_code() == Some(410) {
+            kept.clear();
+            page = ListParams::default().limit(PAGE);
+        }
         failures += 1;
         if failures == TRIES {
-            return Err(why);
+            return Err(error);
         }
         tokio::time::sleep(pause(failures - 1)).await;
     }
@@ -67,7 +64,7 @@ mod tests {
     const PODS: &str = "/api/v1/namespaces/db/pods";
 
     /// Lists 1,100 Pods. `answers` has the code of each answer, and 200 for all after them.
-    async fn listed(answers: &[u16]) -> (Result<usize, String>, Vec<u16>) {
+    async fn listed(answers: &[u16]) -> (Result<usize, Option<u16>>, Vec<u16>) {
         let server = fake_api::Api::new();
         for n in 0..1_100 {
             let name = format!("pg-{n}");
@@ -82,7 +79,7 @@ mod tests {
             names.dedup();
             names.len()
         });
-        (count, codes)
+        (count.map_err(|error| error.status_code()), codes)
     }
 
     #[tokio::test]
@@ -100,7 +97,7 @@ mod tests {
     #[tokio::test]
     async fn a_list_without_its_last_page_is_none() {
         let (count, codes) = listed(&[200, 200, 404, 404, 404, 404]).await;
-        assert!(count.is_err_and(|why| why.starts_with("404")));
+        assert_eq!(count, Err(Some(404)));
         assert_eq!(codes.len(), 6);
     }
 }

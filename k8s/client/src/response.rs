@@ -1,18 +1,46 @@
 //! Request timeouts, and one-line messages for API errors.
 
 use std::error::Error;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::time::Duration;
 
 /// How long an answer may take.
 pub const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The answer, or why there is none.
-pub async fn answered<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, String> {
-    match tokio::time::timeout(PATIENCE, request).await {
-        Ok(answer) => answer.map_err(|error| cause(&error)),
-        Err(_) => Err(format!("request timed out after {} s", PATIENCE.as_secs())),
+/// The failure of a request. Its message includes all causes.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// No response arrived in time.
+    #[error("request timed out after {} s", PATIENCE.as_secs())]
+    Timeout,
+    /// The API server returned an error, or is unreachable.
+    #[error("{}", cause(.0))]
+    Kube(#[from] kube::Error),
+}
+
+/// A [`RequestError`], with the object or the purpose of the request.
+#[derive(Debug, thiserror::Error)]
+#[error("{context}: {source}")]
+pub struct FailedRequest {
+    context: String,
+    source: RequestError,
+}
+
+impl RequestError {
+    /// The HTTP status code, if the API server has responded.
+    pub fn status_code(&self) -> Option<u16> {
+        if let RequestError::Kube(kube::Error::Api(status)) = self { Some(status.code) } else { None }
     }
+
+    /// Adds the object or the purpose of the request.
+    pub fn with_context(self, context: impl Display) -> FailedRequest {
+        FailedRequest { context: context.to_string(), source: self }
+    }
+}
+
+/// The answer, or why there is none.
+pub async fn answered<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Result<T, RequestError> {
+    Ok(tokio::time::timeout(PATIENCE, request).await.map_err(|_| RequestError::Timeout)??)
 }
 
 /// An error in one line: what the API server answered, or why it could not be asked, with every cause.

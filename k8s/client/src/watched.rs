@@ -32,7 +32,7 @@ pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
     type Wire: DeserializeOwned;
 
     /// Turns an object from the wire into what is kept of it.
-    fn keep(wire: Self::Wire) -> Result<(objects::ObjectMeta, Live), String>;
+    fn keep(wire: Self::Wire) -> Result<(objects::ObjectMeta, Live), serde_json::Error>;
 }
 
 /// An object of a watched kind, with the metadata that kube's watcher needs.
@@ -116,7 +116,7 @@ macro_rules! typed {
             type Scope = $scope;
             type Wire = $type;
 
-            fn keep(mut wire: $type) -> Result<(objects::ObjectMeta, Live), String> {
+            fn keep(mut wire: $type) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
                 if let Some(uid) = static_pod::uid(&wire.metadata).filter(|_| Self::KIND == Kind::Pod) {
                     wire.metadata.uid = Some(uid);
                 }
@@ -149,7 +149,7 @@ macro_rules! custom {
             type Scope = $scope;
             type Wire = Value;
 
-            fn keep(wire: Value) -> Result<(objects::ObjectMeta, Live), String> {
+            fn keep(wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
                 keep_custom($kind, wire)
             }
         }
@@ -189,9 +189,8 @@ fn trim(kind: Kind, metadata: &mut objects::ObjectMeta) {
     }
 }
 
-fn keep_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), String> {
-    let metadata: objects::ObjectMeta =
-        Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null)).map_err(|error| error.to_string())?;
+fn keep_custom(kind: Kind, mut wire: Value) -> Result<(objects::ObjectMeta, Live), serde_json::Error> {
+    let metadata: objects::ObjectMeta = Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null))?;
     let managers = wire.pointer_mut("/metadata/managedFields").map(Value::take).unwrap_or_default();
     let status = wire.get_mut("status").map(Value::take).unwrap_or_default();
     let live = Live {

@@ -18,6 +18,7 @@ mod section;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use holdfast_k8s_client::FailedRequest;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::{Api, Client, Resource};
 use serde_json::Value;
@@ -38,6 +39,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads the cluster and plans the import.
 pub async fn plan(client: &Client, request: &Request) -> Result<Plan, String> {
+    Plan::of(request, &list_objects(client, request).await.map_err(|error| error.to_string())?)
+}
+
+async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>, FailedRequest> {
     let mut objects = all::<IpPools>(client).await?;
     objects.extend(all::<ExternalIpPools>(client).await?);
     objects.extend(match request.network {
@@ -45,7 +50,7 @@ pub async fn plan(client: &Client, request: &Request) -> Result<Plan, String> {
         None => all::<Namespaces>(client).await?,
     });
     objects.extend(all::<Pods>(client).await?);
-    Plan::of(request, &objects)
+    Ok(objects)
 }
 
 /// Creates the pools, waits until every Pod shows its IP and they have recorded it, and only then lets Pods draw from
@@ -63,11 +68,11 @@ pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<P
         let obstacle = match (now.conflicts.first(), now.starting.first()) {
             (Some(conflict), _) => Some(conflict.clone()),
             (None, Some(pod)) => Some(format!("{pod} is being set up, and shows no IP yet: wait for it, or delete it")),
-            (None, None) => unrecorded(client, &now).await?,
+            (None, None) => unrecorded(client, &now).await.map_err(|error| error.to_string())?,
         };
         let Some(obstacle) = obstacle else {
             for patch in &now.patches {
-                change(client, patch).await?;
+                change(client, patch).await.map_err(|error| format!("{error}; repeat the import"))?;
             }
             return Ok(now);
         };
@@ -81,11 +86,11 @@ pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<P
 }
 
 /// What the status of the pools still lacks.
-async fn unrecorded(client: &Client, plan: &Plan) -> Result<Option<String>, String> {
+async fn unrecorded(client: &Client, plan: &Plan) -> Result<Option<String>, FailedRequest> {
     let todo = "check with `holdfast status` that the controller runs in mode standalone at cluster version 2";
     for name in plan.pools.iter().map(name_of) {
         let pool = answered(Watched::<IpPools>::api(client.clone()).get(name)).await;
-        let live = pool.map_err(|why| format!("failed to get IPPool {name}: {why}"))?.live;
+        let live = pool.map_err(|error| error.with_context(format!("failed to get IPPool {name}")))?.live;
         if live.status.is_null() {
             return Ok(Some(format!("IPPool {name} has no status: {todo}")));
         }
@@ -103,22 +108,22 @@ async fn unrecorded(client: &Client, plan: &Plan) -> Result<Option<String>, Stri
     Ok(None)
 }
 
-async fn change(client: &Client, patch: &Value) -> Result<(), String> {
+async fn change(client: &Client, patch: &Value) -> Result<(), FailedRequest> {
     let api: Api<DynamicObject> = match patch["metadata"]["namespace"].as_str() {
         Some(within) => Api::namespaced_with(client.clone(), within, &ApiResource::erase::<Watched<Networks>>(&())),
         None => Api::all_with(client.clone(), &ApiResource::erase::<Watched<Namespaces>>(&())),
     };
     let changed = answered(api.patch(name_of(patch), &PatchParams::default(), &Patch::Merge(patch))).await;
     let kind = patch["kind"].as_str().unwrap_or_default();
-    changed.map(drop).map_err(|why| format!("failed to patch {kind} {}: {why}; repeat the import", name_of(patch)))
+    changed.map(drop).map_err(|error| error.with_context(format!("failed to patch {kind} {}", name_of(patch))))
 }
 
-async fn all<T: Watchable>(client: &Client) -> Result<Vec<Object>, String>
+async fn all<T: Watchable>(client: &Client) -> Result<Vec<Object>, FailedRequest>
 where
     Watched<T>: Resource<DynamicType = ()>,
 {
     let all = list_all(&Watched::<T>::api(client.clone()), |it| it.live.object.as_ref().ok().cloned()).await;
-    all.map_err(|why| format!("failed to list {}: {why}", T::PLURAL))
+    all.map_err(|error| error.with_context(format!("failed to list {}", T::PLURAL)))
 }
 
 fn name_of(object: &Value) -> &str {

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 
 use holdfast_cni::VERSIONS;
 use holdfast_k8s_objects::network::{IPAM_TYPE, Selection, main_plugin};
+use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::{Kind, Network, Object, Pod};
 use holdfast_k8s_translate::{self as translate, annotations};
-use holdfast_statemachine::{Action, Family, Mode, Name, Range, pool_spec};
+use holdfast_statemachine::{Action, Family, Mode, Name, Range, Rejection, pool_spec};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::previous_ipam::PreviousIpam;
+use super::previous_ipam::{IpamError, PreviousIpam};
 use super::ranges::Subnet;
 
 const FLAT_FILE_WARNING: &str = "whereabouts also takes keys from /etc/cni/net.d/whereabouts.d/whereabouts.conf on the \
@@ -138,7 +139,7 @@ impl Plan {
                 "metadata": {"name": name, "annotations": {annotations::IMPORT: "true"}},
                 "spec": subnet.pool_spec(),
             });
-            let wanted = Object::from_value(Kind::IpPool, &pool).map_err(|problem| problem.to_string());
+            let wanted = Object::from_value(Kind::IpPool, &pool).map_err(InvalidPool::Malformed);
             let wanted = wanted.and_then(|pool| usable(&pool));
             if let Err(why) = &wanted {
                 self.conflicts.push(format!("IPPool {name} would be invalid: {why}"));
@@ -277,21 +278,21 @@ fn name_of(network: &Network) -> String {
     format!("{}/{}", network.metadata.namespace(), network.metadata.name)
 }
 
-fn plugin_of(network: &Network) -> Result<Value, String> {
-    let mut config = network.config().map_err(|error| format!("spec.config is not JSON: {error}"))?;
-    main_plugin(&mut config).map(Value::take).ok_or_else(|| "spec.config has no ipam".to_owned())
+fn plugin_of(network: &Network) -> Result<Value, IpamError> {
+    let mut config = network.config().map_err(IpamError::Json)?;
+    main_plugin(&mut config).map(Value::take).ok_or(IpamError::NoIpam)
 }
 
 fn read_ipam(
     network: &Network,
     gateways: &[IpAddr],
     flat_file: Option<&Map<String, Value>>,
-) -> Result<PreviousIpam, String> {
+) -> Result<PreviousIpam, IpamError> {
     let plugin = plugin_of(network)?;
     if plugin["ipam"]["type"] == IPAM_TYPE {
-        return Err(format!("it already uses {IPAM_TYPE}, so there is nothing to import"));
+        return Err(IpamError::AlreadyImported);
     }
-    PreviousIpam::read(&plugin, gateways, flat_file).map_err(|error| error.to_string())
+    PreviousIpam::read(&plugin, gateways, flat_file)
 }
 
 /// How often a network names whereabouts or host-local, in whichever plugin and under whichever key.
@@ -322,12 +323,23 @@ fn overlapping<'a, 'b>(pools: &'a [(Name, Subnet)], ranges: impl IntoIterator<It
     })
 }
 
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum InvalidPool {
+    #[error(transparent)]
+    Malformed(FieldProblem),
+    #[error("{}", .0.message())]
+    Field(FieldProblem),
+    #[error(transparent)]
+    Rejected(Rejection),
+}
+
 /// The addresses that a pool gives.
-fn usable(pool: &Object) -> Result<Vec<Range>, String> {
+fn usable(pool: &Object) -> Result<Vec<Range>, InvalidPool> {
     if let Some(problem) = translate::check_range_count(pool) {
-        return Err(problem.message());
+        return Err(InvalidPool::Field(problem));
     }
-    let translated = translate::translate(pool, None).map_err(|problems| problems[0].message())?;
+    let translated =
+        translate::translate(pool, None).map_err(|mut problems| InvalidPool::Field(problems.swap_remove(0)))?;
     let Some(Action::PutPool(put)) = translated.action else { return Ok(Vec::new()) };
-    pool_spec::usable_in(Mode::Standalone, &put).map_err(|rejection| rejection.to_string())
+    pool_spec::usable_in(Mode::Standalone, &put).map_err(InvalidPool::Rejected)
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_cni::{Address, Ipam, needs_gateway};
+use holdfast_k8s_objects::network::IPAM_TYPE;
 use holdfast_statemachine::{Family, Name, address};
 use serde_json::{Map, Value, json};
 
@@ -18,6 +19,12 @@ const ROUTE_KEYS: [&str; 7] = ["dst", "gw", "mtu", "advmss", "priority", "table"
 /// Why a network cannot be imported at all.
 #[derive(Debug, thiserror::Error)]
 pub enum IpamError {
+    #[error("spec.config is not JSON: {0}")]
+    Json(#[source] serde_json::Error),
+    #[error("spec.config has no ipam")]
+    NoIpam,
+    #[error("it already uses {IPAM_TYPE}, so there is nothing to import")]
+    AlreadyImported,
     #[error(transparent)]
     Field(#[from] InvalidField),
     #[error("ipam names no range: if whereabouts has it from a file on the Nodes, pass that file with --flat-file")]

@@ -86,11 +86,20 @@ pub struct Selection {
     pub replaces_default: bool,
 }
 
+/// A malformed networks annotation. The message names the allowed form.
+#[derive(Debug, thiserror::Error)]
+enum SelectionError {
+    #[error("a JSON list of networks ({0})")]
+    Json(#[from] serde_json::Error),
+    #[error("[NAMESPACE/]NAME[@INTERFACE], comma-separated, or a JSON list of networks")]
+    Name,
+}
+
 impl Selection {
     /// The networks of a Pod in this namespace, completed as Multus does. A default network comes last.
     pub fn all(annotations: &BTreeMap<Name, Name>, namespace: &Name) -> Result<Vec<Selection>, String> {
         let text = |key| annotations.get(key).map_or("", |text| text.trim());
-        let mut all = Selection::parse_list(text(NETWORKS), namespace)?;
+        let mut all = Selection::parse_list(text(NETWORKS), namespace).map_err(|error| error.to_string())?;
         let default = Selection::parse_list(text(DEFAULT_NETWORK), &MULTUS_NAMESPACE.into());
         let default = default.map_err(|allowed| format!("in {DEFAULT_NETWORK}, {allowed}"))?.into_iter().next();
         all.extend(default.map(|it| Selection { interface: "eth0".into(), replaces_default: true, ..it }));
@@ -103,15 +112,15 @@ impl Selection {
     }
 
     /// Reads either form of an annotation.
-    fn parse_list(text: &str, namespace: &Name) -> Result<Vec<Selection>, String> {
+    fn parse_list(text: &str, namespace: &Name) -> Result<Vec<Selection>, SelectionError> {
         let mut all: Vec<Selection> = if text.contains(['[', '{', '"']) {
-            serde_json::from_str(text).map_err(|error| format!("a JSON list of networks ({error})"))?
+            serde_json::from_str(text)?
         } else {
             text.split(',').filter(|_| !text.is_empty()).map(Selection::of_item).collect()
         };
         for (one, position) in all.iter_mut().zip(1..) {
             if one.name.is_empty() || one.name.contains(['/', '@']) || one.interface.contains(['/', '@']) {
-                return Err("[NAMESPACE/]NAME[@INTERFACE], comma-separated, or a JSON list of networks".to_owned());
+                return Err(SelectionError::Name);
             }
             if one.namespace.is_empty() {
                 one.namespace = namespace.clone();

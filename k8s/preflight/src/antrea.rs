@@ -7,7 +7,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::finding::Finding;
-use crate::antrea_controller::{AntreaConfig, AntreaController, CONFIG, Component, NAMESPACE, OF_AGENTS};
+use crate::antrea_controller::{AntreaConfig, AntreaController, CONFIG, Component, ConfigError, NAMESPACE, OF_AGENTS};
 
 const CONTROLLER: &str = "antrea-controller";
 const AGENTS: &str = "antrea-agent";
@@ -16,10 +16,10 @@ const AGENTS: &str = "antrea-agent";
 pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
     let controller = match answered(AntreaController::find(client)).await {
         Ok(controller) => controller,
-        Err(error) => return vec![Finding::unknown(CONTROLLER, &error)],
+        Err(error) => return vec![Finding::unknown(CONTROLLER, &error.to_string())],
     };
     let namespace = controller.as_ref().map_or(NAMESPACE, |it| &it.namespace);
-    let config = answered(AntreaConfig::read(client, namespace)).await.flatten();
+    let config = answered(AntreaConfig::read(client, namespace)).await.map_err(ConfigError::from).flatten();
     match mode {
         Mode::Standalone => {
             let of_controller = match &controller {
@@ -29,7 +29,7 @@ pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
             // Without a controller there are no agents either, unless there is a configuration for them.
             let of_agents = match config {
                 Ok(config) => Some(agents_write_nothing(client, namespace, &config).await),
-                Err(why) => controller.is_some().then(|| Finding::unknown(AGENTS, &why)),
+                Err(why) => controller.is_some().then(|| Finding::unknown(AGENTS, &why.to_string())),
             };
             std::iter::once(of_controller).chain(of_agents).collect()
         }
@@ -49,7 +49,7 @@ async fn writes_nothing(client: &Client, controller: &AntreaController) -> Findi
             let todo = "disable its feature gates AntreaIPAM, Egress and ServiceExternalIP, and restart it";
             Finding::unfit(CONTROLLER, format!("is running and may write pools and Egresses: {why}"), todo)
         }
-        Err(error) => Finding::unknown(CONTROLLER, &error),
+        Err(error) => Finding::unknown(CONTROLLER, &error.to_string()),
     }
 }
 
@@ -66,7 +66,7 @@ async fn agents_write_nothing(client: &Client, namespace: &str, config: &AntreaC
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let of_agents = ListParams::default().labels("app=antrea,component=antrea-agent");
     match answered(pods.list(&of_agents)).await {
-        Err(error) => Finding::unknown(AGENTS, &error),
+        Err(error) => Finding::unknown(AGENTS, &error.to_string()),
         Ok(pods) => match pods.iter().filter(|pod| !config.is_known_to(pod)).count() {
             0 => Finding::fit(AGENTS, "do not write pools or Egresses"),
             older => {
@@ -89,11 +89,11 @@ fn is_at_work(controller: Option<&AntreaController>) -> Finding {
 }
 
 /// In mode `antrea`, controller and agents must have the feature by which Pods get addresses of IPPools.
-fn has_ipam(config: Result<AntreaConfig, String>) -> Finding {
+fn has_ipam(config: Result<AntreaConfig, ConfigError>) -> Finding {
     let about = format!("ConfigMap {CONFIG}");
     let config = match config {
         Ok(config) => config,
-        Err(why) => return Finding::unknown(about, &why),
+        Err(why) => return Finding::unknown(about, &why.to_string()),
     };
     // Antrea's releases so far have it off unless it, or all features of its stage, are turned on.
     let has_it = |it: &Component| it.has("AntreaIPAM").or(it.has("AllAlpha")) == Some(true);

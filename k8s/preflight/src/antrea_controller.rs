@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use holdfast_k8s_client::{cause, or_absent};
+use holdfast_k8s_client::{RequestError, or_absent};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
@@ -73,6 +73,23 @@ impl Component {
     }
 }
 
+/// The reason why Antrea's configuration, or the Pod that uses it, is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The kind, Namespace and name of a missing object.
+    #[error("{0} {1}/{2} not found")]
+    NotFound(String, String, String),
+    /// The object could not be read.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The ConfigMap in this Namespace lacks this file.
+    #[error("ConfigMap {0}/{CONFIG} has no {1}")]
+    MissingFile(String, &'static str),
+    /// This file is malformed.
+    #[error("failed to parse {0}: {1}")]
+    Malformed(&'static str, #[source] Box<serde_saphyr::Error>),
+}
+
 /// Whether API discovery lists a resource.
 async fn is_served(client: &Client, resource: &ApiResource) -> Result<bool, kube::Error> {
     match client.list_api_group_resources(&resource.api_version).await {
@@ -122,7 +139,7 @@ impl AntreaController {
     pub async fn may_write(&self, client: &Client) -> Result<Option<String>, kube::Error> {
         let config = match AntreaConfig::read(client, &self.namespace).await? {
             Ok(config) => config,
-            Err(why) => return Ok(Some(why)),
+            Err(why) => return Ok(Some(why.to_string())),
         };
         let on = config.controller.not_off(&OF_CONTROLLER);
         if !on.is_empty() {
@@ -134,7 +151,7 @@ impl AntreaController {
         Ok(match known::<Pod>(client, &self.namespace, &self.pod).await? {
             Ok(pod) if config.is_known_to(&pod) => None,
             Ok(_) => Some(format!("its Pod {} has not restarted since its configuration changed", self.pod)),
-            Err(why) => Some(why),
+            Err(why) => Some(why.to_string()),
         })
     }
 }
@@ -146,15 +163,15 @@ impl AntreaConfig {
     }
 
     /// Reads Antrea's configuration, or says why it cannot be known.
-    pub async fn read(client: &Client, namespace: &str) -> Result<Result<AntreaConfig, String>, kube::Error> {
+    pub async fn read(client: &Client, namespace: &str) -> Result<Result<AntreaConfig, ConfigError>, kube::Error> {
         let config = match known::<ConfigMap>(client, namespace, CONFIG).await? {
             Ok(config) => config,
             Err(why) => return Ok(Err(why)),
         };
-        let component = |file: &str| -> Result<Component, String> {
+        let component = |file: &'static str| -> Result<Component, ConfigError> {
             let text = config.data.as_ref().and_then(|data| data.get(file));
-            let text = text.ok_or_else(|| format!("ConfigMap {namespace}/{CONFIG} has no {file}"))?;
-            serde_saphyr::from_str(text).map_err(|error| format!("failed to parse {file}: {error}"))
+            let text = text.ok_or_else(|| ConfigError::MissingFile(namespace.to_owned(), file))?;
+            serde_saphyr::from_str(text).map_err(|error| ConfigError::Malformed(file, Box::new(error)))
         };
         let is_of_data = |it: &&ManagedFieldsEntry| it.fields_v1.as_ref().is_none_or(|it| it.0.get("f:data").is_some());
         let writers = config.managed_fields().iter().filter(is_of_data);
@@ -168,15 +185,15 @@ impl AntreaConfig {
 }
 
 /// An object, or why nothing is known of it: there is none, or it may not be read.
-async fn known<K>(client: &Client, namespace: &str, name: &str) -> Result<Result<K, String>, kube::Error>
+async fn known<K>(client: &Client, namespace: &str, name: &str) -> Result<Result<K, ConfigError>, kube::Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
 {
     let answer = Api::<K>::namespaced(client.clone(), namespace).get(name).await;
     match or_absent::<K, _>(answer, &(), name) {
         Ok(Ok(object)) => Ok(Ok(object)),
-        Ok(Err(_)) => Ok(Err(format!("{} {namespace}/{name} not found", K::kind(&())))),
-        Err(error @ kube::Error::Api(_)) => Ok(Err(cause(&error))),
+        Ok(Err(_)) => Ok(Err(ConfigError::NotFound(K::kind(&()).into(), namespace.into(), name.into()))),
+        Err(error @ kube::Error::Api(_)) => Ok(Err(ConfigError::Request(error.into()))),
         Err(error) => Err(error),
     }
 }

@@ -13,7 +13,7 @@ pub async fn check(client: &Client) -> Vec<Finding> {
     let about = "APIServices";
     let services = match answered(Api::<APIService>::all(client.clone()).list(&ListParams::default())).await {
         Ok(services) => services,
-        Err(error) => return vec![Finding::unknown(about, &error)],
+        Err(error) => return vec![Finding::unknown(about, &error.to_string())],
     };
     let findings: Vec<Finding> = services.iter().filter_map(judge).collect();
     if findings.is_empty() { vec![Finding::fit(about, "all are available")] } else { findings }

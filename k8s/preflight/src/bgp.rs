@@ -43,6 +43,6 @@ async fn definition(client: &Client, installs_crds: bool) -> Finding {
         }
         Ok(Err(_)) if installs_crds => Finding::fit(about, "the CRD is missing; the chart will install it"),
         Ok(Err(_)) => Finding::unfit(about, "the CRD is missing, so the agents' BGP speakers stay off", apply("")),
-        Err(error) => Finding::unknown(about, &error),
+        Err(error) => Finding::unknown(about, &error.to_string()),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_k8s_client::answered;
+use holdfast_k8s_client::{RequestError, answered};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Container};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -32,7 +32,7 @@ pub async fn check(client: &Client, required: bool) -> Vec<Check> {
                 checks.extend(cni.bypass.map(|it| Check::new(it, required)));
                 settings.extend(cni.settings.into_iter().filter(|_| required).map(|it| Check::new(it, false)));
             }
-            Err(error) => checks.push(Check::unknown(ABOUT, &error)),
+            Err(error) => checks.push(Check::unknown(ABOUT, &error.to_string())),
         }
     }
     checks.dedup();
@@ -47,7 +47,7 @@ fn select_name(name: &str) -> ListParams {
     ListParams::default().fields(&format!("metadata.name={name}"))
 }
 
-async fn find_daemon_set(client: &Client, name: &str) -> Result<Option<DaemonSet>, String> {
+async fn find_daemon_set(client: &Client, name: &str) -> Result<Option<DaemonSet>, RequestError> {
     let all = answered(Api::<DaemonSet>::all(client.clone()).list(&select_name(name))).await?;
     Ok(all.into_iter().find(|it| it.name_any() == name))
 }
@@ -69,7 +69,7 @@ fn advise_exemption(cni: &str, cidrs: &BTreeSet<&str>) -> Option<Finding> {
     (!cidrs.is_empty()).then(|| Finding::unfit("Pod CIDRs", found, todo))
 }
 
-async fn check_cilium(client: &Client) -> Result<Requirements, String> {
+async fn check_cilium(client: &Client) -> Result<Requirements, RequestError> {
     let configs = answered(Api::<ConfigMap>::all(client.clone()).list(&select_name("cilium-config"))).await?;
     let bypass = configs.iter().find_map(|config| {
         let (modes, values): (Vec<_>, Vec<_>) = cilium_bypasses(config.data.as_ref()?).unzip();
@@ -106,7 +106,7 @@ fn cilium_bypasses(config: &BTreeMap<String, String>) -> impl Iterator<Item = (&
 }
 
 /// Calico stores its objects in the first group, or with `useV3CRDs` in the second.
-async fn list_calico_objects(client: &Client, kind: &str) -> Result<Vec<DynamicObject>, String> {
+async fn list_calico_objects(client: &Client, kind: &str) -> Result<Vec<DynamicObject>, RequestError> {
     for (group, version) in [("crd.projectcalico.org", "v1"), ("projectcalico.org", "v3")] {
         let api = Api::all_with(client.clone(), &ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind)));
         let listed = answered(async {
@@ -123,7 +123,7 @@ async fn list_calico_objects(client: &Client, kind: &str) -> Result<Vec<DynamicO
     Ok(Vec::new())
 }
 
-async fn check_calico(client: &Client) -> Result<Requirements, String> {
+async fn check_calico(client: &Client) -> Result<Requirements, RequestError> {
     let (configs, pools, node) = tokio::try_join!(
         list_calico_objects(client, "FelixConfiguration"),
         list_calico_objects(client, "IPPool"),
@@ -173,7 +173,7 @@ fn check_autodetection(node: Option<&DaemonSet>) -> Option<Finding> {
     (!variables.is_empty()).then(|| Finding::unfit("Calico autodetection", found, todo))
 }
 
-async fn check_kube_router(client: &Client) -> Result<Requirements, String> {
+async fn check_kube_router(client: &Client) -> Result<Requirements, RequestError> {
     let found = "kube-router routes Services with direct server return by the low 14 bits of the packet mark";
     let todo = "pass Helm --set-string agent.options.HOLDFAST_MARK_MASK=0x7f00000 (the agent's --mark-mask)";
     let finding = find_daemon_set(client, "kube-router").await?.map(|_| Finding::unfit("packet marks", found, todo));

@@ -22,7 +22,7 @@ pub async fn check(client: &Client, mode: Mode, installs_crds: bool) -> Vec<Find
                 Finding::fit(about(name), "the CRD is missing; the chart will install it")
             }
             Ok(found) => judge(name, found.ok().as_ref(), mode),
-            Err(error) => Finding::unknown(about(name), &error),
+            Err(error) => Finding::unknown(about(name), &error.to_string()),
         });
     }
     findings

@@ -55,12 +55,12 @@ pub async fn serving(client: &Client, looking: impl FnOnce(&Holder)) -> Result<O
         let found = or_absent::<Lease, _>(leases.get(NAME).await, &(), NAME)?;
         Ok(found.ok().and_then(|lease| Some((Holder::of(&lease)?, lease.resource_version()))))
     };
-    let Some((holder, first)) = answered(read()).await? else { return Ok(None) };
+    let Some((holder, first)) = answered(read()).await.map_err(|error| error.to_string())? else { return Ok(None) };
     looking(&holder);
     let seen = Instant::now();
     while seen.elapsed() < DURATION {
         sleep(POLL_INTERVAL).await;
-        match answered(read()).await? {
+        match answered(read()).await.map_err(|error| error.to_string())? {
             None => return Ok(None),
             Some((holder, version)) if version != first => return Ok(Some(holder)),
             Some(_) => {}

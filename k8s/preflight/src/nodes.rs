@@ -40,7 +40,7 @@ pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
     };
     match list_all(&Api::<Node>::all(client.clone()), summary).await {
         Ok(nodes) => vec![Check::new(scheduling(&nodes, plan), is_new), kernels(&nodes, plan), runtimes(&nodes, plan)],
-        Err(error) => vec![Check::new(Finding::unknown("Nodes", &error), plan.egress_gateway)],
+        Err(error) => vec![Check::new(Finding::unknown("Nodes", &error.to_string()), plan.egress_gateway)],
     }
 }
 

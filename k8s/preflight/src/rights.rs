@@ -1,7 +1,7 @@
 //! Checks the account's RBAC permissions against the roles in `deploy/`.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_k8s_client::answered;
+use holdfast_k8s_client::{RequestError, answered};
 use holdfast_statemachine::adopt::Mode;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use k8s_openapi::api::rbac::v1::PolicyRule;
@@ -31,10 +31,10 @@ pub async fn check(client: &Client, mode: Mode) -> Finding {
 pub async fn ask(client: &Client, about: &str, needed: Vec<ResourceAttributes>, file: &str) -> Finding {
     let total = needed.len();
     let asked = stream::iter(needed).map(|right| async move { Ok((is_granted(client, &right).await?, right)) });
-    let answers: Result<Vec<(bool, ResourceAttributes)>, String> = asked.buffered(AT_A_TIME).try_collect().await;
+    let answers: Result<Vec<(bool, ResourceAttributes)>, RequestError> = asked.buffered(AT_A_TIME).try_collect().await;
     let missing: Vec<String> = match answers {
         Ok(answers) => answers.iter().filter(|(granted, _)| !granted).map(|(_, right)| text(right)).collect(),
-        Err(error) => return Finding::unknown(about, &error),
+        Err(error) => return Finding::unknown(about, &error.to_string()),
     };
     if missing.is_empty() {
         return Finding::fit(about, format!("all {total} required RBAC permissions are granted"));
@@ -47,7 +47,7 @@ pub async fn ask(client: &Client, about: &str, needed: Vec<ResourceAttributes>, 
     Finding::unfit(about, format!("missing RBAC permissions: {}", named.join(", ")), todo)
 }
 
-async fn is_granted(client: &Client, right: &ResourceAttributes) -> Result<bool, String> {
+async fn is_granted(client: &Client, right: &ResourceAttributes) -> Result<bool, RequestError> {
     let spec = SelfSubjectAccessReviewSpec { resource_attributes: Some(right.clone()), ..Default::default() };
     let review = SelfSubjectAccessReview { spec, ..Default::default() };
     let reviews = Api::<SelfSubjectAccessReview>::all(client.clone());

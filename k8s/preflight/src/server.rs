@@ -18,7 +18,7 @@ pub async fn version(client: &Client) -> Finding {
     let about = "Kubernetes";
     let version = match answered(client.apiserver_version()).await {
         Ok(version) => version,
-        Err(error) => return Finding::unknown(about, &error),
+        Err(error) => return Finding::unknown(about, &error.to_string()),
     };
     if is_supported(&version.major, &version.minor) {
         Finding::fit(about, format!("{} is supported", version.git_version))
@@ -37,8 +37,8 @@ fn is_supported(major: &str, minor: &str) -> bool {
 /// A warning if the Egress gateway cannot learn the Service CIDRs.
 pub async fn service_cidrs(client: &Client) -> Option<Check> {
     let api = Api::<ServiceCIDR>::all(client.clone());
-    let list = answered(async { Ok(api.list(&ListParams::default()).await) }).await;
-    matches!(list, Ok(Err(kube::Error::Api(status))) if status.code == 404).then(|| {
+    let list = answered(api.list(&ListParams::default())).await;
+    list.is_err_and(|error| error.status_code() == Some(404)).then(|| {
         let found = "are not served before Kubernetes 1.33, so the Egress gateway cannot discover the Service CIDR";
         let todo = "set the chart value agent.options.HOLDFAST_EGRESS_EXCEPT to the Service CIDR";
         Check::new(Finding::unfit("ServiceCIDRs", found, todo), false)

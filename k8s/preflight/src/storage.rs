@@ -1,6 +1,6 @@
 //! Checks that the replicas' PVCs would be bound.
 
-use holdfast_k8s_client::{answered, list_all};
+use holdfast_k8s_client::{RequestError, answered, list_all};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::ListParams;
@@ -21,10 +21,10 @@ const USE_LOCAL: &str = "set the chart value storage.local.enabled=true (check i
 
 /// Looks for a provisioner, or else for enough existing volumes.
 pub async fn check(client: &Client, plan: &Plan) -> Check {
-    judge(client, plan).await.map_or_else(|error| Check::unknown(ABOUT, &error), Check::from)
+    judge(client, plan).await.map_or_else(|error| Check::unknown(ABOUT, &error.to_string()), Check::from)
 }
 
-async fn judge(client: &Client, plan: &Plan) -> Result<Finding, String> {
+async fn judge(client: &Client, plan: &Plan) -> Result<Finding, RequestError> {
     let named = match &plan.storage {
         Storage::Local => return Ok(Finding::fit(ABOUT, "Node-local storage needs no StorageClass")),
         Storage::Class(name) => Some(name.as_str()),

@@ -1,6 +1,6 @@
 //! Checks for admission webhooks that would reject pools and Egresses.
 
-use holdfast_k8s_client::answered;
+use holdfast_k8s_client::{RequestError, answered};
 use holdfast_statemachine::adopt::Mode;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -78,7 +78,7 @@ pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
                     findings.push(judge(&configuration, &webhook, mode, is_served));
                 }
             }
-            Err(error) => findings.push(Finding::unknown(plural, &error)),
+            Err(error) => findings.push(Finding::unknown(plural, &error.to_string())),
         }
     }
     if findings.is_empty() {
@@ -88,15 +88,24 @@ pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ListError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("{0}: {1}")]
+    Malformed(String, #[source] serde_json::Error),
+}
+
 /// The webhooks of a kind that are asked about pools or Egresses, each with its configuration as kubectl names it.
-async fn asked(client: &Client, kind: &str, plural: &str) -> Result<Vec<(String, Webhook)>, String> {
+async fn asked(client: &Client, kind: &str, plural: &str) -> Result<Vec<(String, Webhook)>, ListError> {
     let group = GroupVersionKind::gvk("admissionregistration.k8s.io", "v1", kind);
     let all = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk_with_plural(&group, plural));
     let mut asked = Vec::new();
     for configuration in answered(all.list(&ListParams::default())).await? {
         let name = format!("{} {}", kind.to_lowercase(), configuration.name_any());
         let Some(webhooks) = configuration.data.get("webhooks") else { continue };
-        let webhooks = Vec::<Webhook>::deserialize(webhooks).map_err(|error| format!("{name}: {error}"))?;
+        let webhooks =
+            Vec::<Webhook>::deserialize(webhooks).map_err(|error| ListError::Malformed(name.clone(), error))?;
         let of_ours = webhooks.into_iter().filter(|webhook| webhook.rules.iter().any(Rule::matches));
         asked.extend(of_ours.map(|webhook| (name.clone(), webhook)));
     }
@@ -104,7 +113,7 @@ async fn asked(client: &Client, kind: &str, plural: &str) -> Result<Vec<(String,
 }
 
 /// Whether a Service has an endpoint that is ready.
-async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, String> {
+async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, RequestError> {
     let slices = Api::<EndpointSlice>::namespaced(client.clone(), &service.namespace);
     let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={}", service.name));
     let slices = answered(slices.list(&of_service)).await?;
@@ -114,7 +123,7 @@ async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, Strin
 }
 
 /// `configuration`: the webhook's configuration, as kubectl names it. `is_served`: whether its Service has an endpoint.
-fn judge(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<bool, String>) -> Finding {
+fn judge(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<bool, RequestError>) -> Finding {
     let about = format!("webhook {}", webhook.name);
     let patch = format!(r#"{{"webhooks":[{{"$patch":"delete","name":"{}"}}]}}"#, webhook.name);
     let remove = format!("kubectl patch {configuration} -p '{patch}'");
@@ -130,7 +139,7 @@ fn judge(configuration: &str, webhook: &Webhook, mode: Mode, is_served: Result<b
     let service = service.unwrap_or_else(|| "its URL".to_owned());
     let fails = webhook.failure_policy.as_deref() != Some("Ignore");
     match is_served {
-        Err(error) => Finding::unknown(about, &error),
+        Err(error) => Finding::unknown(about, &error.to_string()),
         Ok(false) if fails => {
             let found = format!("rejects all pools and Egresses, because {service} has no endpoints");
             let todo = format!("start its backend, or if it was uninstalled: {remove}");

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use holdfast_k8s_client::answered;
+use holdfast_k8s_client::{FailedRequest, answered};
 use http::Request;
 use kube::Client;
 use ring::error::Unspecified;
@@ -41,7 +41,7 @@ pub enum Key {
 
 impl KeySet {
     /// Asks the API server. Keys of other algorithms are left out.
-    pub async fn fetch(client: &Client) -> Result<KeySet, String> {
+    pub async fn fetch(client: &Client) -> Result<KeySet, FailedRequest> {
         #[derive(Deserialize)]
         struct Discovery {
             issuer: String,
@@ -107,9 +107,9 @@ fn bytes(text: &str) -> Result<Vec<u8>, Unspecified> {
     BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| Unspecified)
 }
 
-async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, String> {
-    let request = Request::get(path).body(Vec::new()).map_err(|error| error.to_string())?;
-    answered(client.request::<T>(request)).await.map_err(|why| format!("{path}: {why}"))
+async fn get<T: DeserializeOwned>(client: &Client, path: &'static str) -> Result<T, FailedRequest> {
+    let request = Request::get(path).body(Vec::new()).expect("the path is a constant");
+    answered(client.request::<T>(request)).await.map_err(|error| error.with_context(path))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::pause;
+use holdfast_k8s_client::{FailedRequest, pause};
 use jiff::Timestamp;
 use kube::Client;
 use parking_lot::Mutex;
@@ -51,6 +51,14 @@ pub struct NodeTokens {
 struct Trusted {
     keys: KeySet,
     verified: Mutex<HashSet<Vec<u8>>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum RefreshError {
+    #[error(transparent)]
+    Fetch(#[from] FailedRequest),
+    #[error("{}: {source}", file.display())]
+    Store { file: PathBuf, source: io::Error },
 }
 
 impl NodeTokens {
@@ -119,13 +127,13 @@ impl NodeTokens {
         }
     }
 
-    async fn refresh_once(&self) -> Result<(), String> {
+    async fn refresh_once(&self) -> Result<(), RefreshError> {
         let keys = KeySet::fetch(&self.client).await?;
         self.trust(&keys);
         let file = self.file.clone();
         let stored = tokio::task::spawn_blocking(move || keys.store(&file)).await;
         let stored = stored.unwrap_or_else(|error| Err(io::Error::other(error)));
-        stored.map_err(|error| format!("{}: {error}", self.file.display()))
+        stored.map_err(|source| RefreshError::Store { file: self.file.clone(), source })
     }
 
     fn trust(&self, keys: &KeySet) {

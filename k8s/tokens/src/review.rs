@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
-use holdfast_k8s_client::answered;
+use holdfast_k8s_client::{RequestError, answered};
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use kube::api::PostParams;
@@ -52,6 +52,14 @@ impl fmt::Debug for Tokens {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ReviewError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("the TokenReview response has no username")]
+    NoUsername,
+}
+
 impl Tokens {
     /// Asks this API server.
     pub fn new(client: Client) -> Tokens {
@@ -77,7 +85,7 @@ impl Tokens {
                 self.forget(token);
                 Ok(None)
             }
-            Err(why) => known.map(|known| Some(known.user)).ok_or(why),
+            Err(why) => known.map(|known| Some(known.user)).ok_or_else(|| why.to_string()),
         }
     }
 
@@ -86,7 +94,7 @@ impl Tokens {
         self.known.lock().remove(token);
     }
 
-    async fn review(&self, token: &str) -> Result<Option<TokenUser>, String> {
+    async fn review(&self, token: &str) -> Result<Option<TokenUser>, ReviewError> {
         let spec = TokenReviewSpec { token: token.to_owned(), audiences: Some(vec![AUDIENCE.to_owned()]) };
         let review = TokenReview { spec, ..TokenReview::default() };
         let reviews = Api::<TokenReview>::all(self.client.clone());
@@ -100,7 +108,7 @@ impl Tokens {
         let mut extra = user.extra.unwrap_or_default();
         let [node, node_uid, pod_uid] =
             [NODE, NODE_UID, POD_UID].map(|key| extra.remove(key).and_then(|mut values| values.pop()));
-        let name = user.username.filter(|name| !name.is_empty()).ok_or("the TokenReview response has no username")?;
+        let name = user.username.filter(|name| !name.is_empty()).ok_or(ReviewError::NoUsername)?;
         Ok(Some(TokenUser { name, groups: user.groups.unwrap_or_default(), node, node_uid, pod_uid }))
     }
 

@@ -137,7 +137,7 @@ impl Layout {
                 }
                 Err(why) => {
                     layout.is_partial = true;
-                    layout.ignore(&label, &why);
+                    layout.ignore(&label, &why.to_string());
                     continue;
                 }
             };
@@ -260,27 +260,42 @@ pub(super) fn warn_of_claims(pod: &ObjectMeta, around: &dyn Surroundings, diagno
     }
 }
 
-fn read_ipam(one: &Selection, around: &dyn Surroundings) -> Result<NetworkIpam, String> {
+/// A network whose IPAM configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum NetworkError {
+    #[error("{0} was not found, or may not be read")]
+    NotFound(Key),
+    #[error("spec.config of {0} is not JSON: {1}")]
+    Json(Key, #[source] serde_json::Error),
+    #[error("ipam.type of {0} is {1:?}; did you mean {IPAM_TYPE}?")]
+    MisspeltType(Key, String),
+    #[error("{0}: {1}")]
+    Ipam(Key, #[source] holdfast_cni::Error),
+    #[error("ipam.pools of {key}: {value} is not allowed: {allowed}")]
+    Pools { key: Key, value: String, allowed: String },
+}
+
+fn read_ipam(one: &Selection, around: &dyn Surroundings) -> Result<NetworkIpam, NetworkError> {
     let key = Key { kind: Kind::Network, namespace: one.namespace.clone(), name: one.name.clone() };
     let Some(Object::Network(network)) = around.object(&key) else {
-        return Err(format!("{key} was not found, or may not be read"));
+        return Err(NetworkError::NotFound(key));
     };
-    let mut config = network.config().map_err(|error| format!("spec.config of {key} is not JSON: {error}"))?;
+    let mut config = network.config().map_err(|error| NetworkError::Json(key.clone(), error))?;
     let Some(ipam) = main_plugin(&mut config).map(|plugin| &plugin["ipam"]) else { return Ok(NetworkIpam::Unknown) };
     match ipam["type"].as_str().unwrap_or_default() {
         IPAM_TYPE => {}
         other if other.starts_with("holdfast") || nearest(other, [IPAM_TYPE]).is_some() => {
-            return Err(format!("ipam.type of {key} is {other:?}; did you mean {IPAM_TYPE}?"));
+            return Err(NetworkError::MisspeltType(key, other.to_owned()));
         }
         _ => return Ok(NetworkIpam::Other),
     }
     let Some(list) = ipam.get("pools").or(ipam.get("ippools")) else {
         // An unknown key may be a misspelt `pools`.
-        return Ipam::read(ipam).map(|_| NetworkIpam::Ours(Vec::new())).map_err(|error| format!("{key}: {error}"));
+        return Ipam::read(ipam).map(|_| NetworkIpam::Ours(Vec::new())).map_err(|error| NetworkError::Ipam(key, error));
     };
-    let names = Vec::<String>::deserialize(list).map_err(|_| "a list of IPPool names".to_owned());
-    let pools = names.and_then(|names| annotations::pools(&names.join(",")).map_err(|fault| fault.allowed));
-    pools.map(NetworkIpam::Ours).map_err(|allowed| format!("ipam.pools of {key}: {list} is not allowed: {allowed}"))
+    let refuse = |allowed| NetworkError::Pools { key: key.clone(), value: list.to_string(), allowed };
+    let names = Vec::<String>::deserialize(list).map_err(|_| refuse("a list of IPPool names".to_owned()))?;
+    annotations::pools(&names.join(",")).map(NetworkIpam::Ours).map_err(|fault| refuse(fault.allowed))
 }
 
 fn ip_pool(name: &Name, around: &dyn Surroundings) -> Option<Box<IpPool>> {

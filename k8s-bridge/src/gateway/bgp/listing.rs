@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use holdfast_k8s_client::{PAUSE_MAX, answered, cause, or_absent, pause};
+use holdfast_k8s_client::{PAUSE_MAX, RequestError, answered, or_absent, pause};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DynamicObject, ListParams};
 use kube::runtime::watcher::{Config, Event, watcher};
@@ -39,7 +39,7 @@ impl Watcher {
     pub async fn run(self, listing: watch::Sender<Listing>) {
         let mut failures = 0_u32;
         loop {
-            match self.probe().await {
+            match self.probe().await.map_err(|error| error.to_string()) {
                 Ok(true) => {
                     let began = Instant::now();
                     self.follow(&listing).await;
@@ -61,15 +61,15 @@ impl Watcher {
     }
 
     /// Whether the resource is defined. kube's watcher would log every refusal as a warning.
-    async fn probe(&self) -> Result<bool, String> {
+    async fn probe(&self) -> Result<bool, RequestError> {
         let params = ListParams { field_selector: self.fields.clone(), limit: Some(1), ..ListParams::default() };
         let Err(error) = answered(async { Ok(self.api.list(&params).await) }).await? else { return Ok(true) };
         let is_missing = matches!(&error, kube::Error::Api(status) if status.code == 404);
-        let Some(name) = self.definition.filter(|_| is_missing) else { return Err(cause(&error)) };
+        let Some(name) = self.definition.filter(|_| is_missing) else { return Err(error.into()) };
         // A proxy may answer 404 too, and that must not end all BGP sessions.
         let definitions = Api::<CustomResourceDefinition>::all(self.api.clone().into_client());
         let read = async { or_absent::<CustomResourceDefinition, _>(definitions.get(name).await, &(), name) };
-        if answered(read).await?.is_ok() { Err(cause(&error)) } else { Ok(false) }
+        if answered(read).await?.is_ok() { Err(error.into()) } else { Ok(false) }
     }
 
     /// Lists and watches until a request fails.

@@ -61,7 +61,7 @@ async fn emit(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted,
             };
             let created = events::create(api.clone().into_client(), regarding, reason, &verdict.message).await;
             if let Err(why) = created {
-                debug!(why, "failed to create an Event; retrying");
+                debug!(why = why.to_string(), "failed to create an Event; retrying");
                 is_done = false;
                 continue;
             }
@@ -90,7 +90,7 @@ async fn put_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_failur
     });
     written.await.unwrap_or_else(|why| {
         if logs_failure {
-            warn!(policy = name, why, "failed to write the status of a BGPPolicy; retrying");
+            warn!(policy = name, why = why.to_string(), "failed to write the status of a BGPPolicy; retrying");
         }
         false
     })
