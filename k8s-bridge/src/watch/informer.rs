@@ -92,11 +92,11 @@ impl Informer {
                     let objects = self.objects.cache.keys(T::KIND).len();
                     info!(kind = T::KIND.name(), objects, "{}", if was_listed { "relisted" } else { "listed" });
                 }
-                // Their CRD was deleted.
+                // Their CRD may have been deleted. The caller checks that.
                 Err(watcher::Error::InitialListFailed(error) | watcher::Error::WatchStartFailed(error))
                     if T::KIND == Kind::Network && matches!(&error, kube::Error::Api(status) if status.code == 404) =>
                 {
-                    return self.forget_all_but(T::KIND, &BTreeSet::new());
+                    return;
                 }
                 // The watcher tries again after a pause.
                 Err(error) => {
@@ -166,7 +166,7 @@ impl Informer {
     }
 
     /// Drops objects that a complete list did not show, and queues them: they may be gone.
-    fn forget_all_but(&self, kind: Kind, shown: &BTreeSet<Key>) {
+    pub(super) fn forget_all_but(&self, kind: Kind, shown: &BTreeSet<Key>) {
         let lost: Vec<Key> = self.objects.cache.keys(kind).into_iter().filter(|key| !shown.contains(key)).collect();
         for key in &lost {
             self.tell(|| WatchEvent::Gone { key: key.clone(), uid: self.objects.cache.uid(key).unwrap_or_default() });

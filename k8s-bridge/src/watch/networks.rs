@@ -3,13 +3,15 @@
 //! Their CRD comes with Multus. It may be missing or be installed later, so only the CNI ADD of a Pod with secondary
 //! networks waits for the initial list.
 
-use holdfast_k8s_client::{Live, Networks, PATIENCE, Watched, pause};
+use std::collections::BTreeSet;
+
+use holdfast_k8s_client::{AbsenceCheck, Availability, Live, Networks, OptionalResource, RequestError, Watched};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORKS};
 use holdfast_k8s_objects::{Kind, Object};
-use kube::api::ListParams;
+use kube::Api;
+use kube::api::ApiResource;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::cache::NetworkList;
@@ -26,26 +28,25 @@ impl Informer {
     /// Follows the networks whenever the API server has them, until the future is dropped.
     pub async fn follow_networks(self) {
         self.objects.cache.set_networks(NetworkList::Pending);
-        let api = Watched::<Networks>::api(self.objects.client.clone());
-        let mut failures = 0;
+        let resource = ApiResource::erase::<Watched<Networks>>(&());
+        let api = Api::all_with(self.objects.client.clone(), &resource);
+        let mut resource = OptionalResource::new(api, None, AbsenceCheck::Discovery(resource));
         loop {
-            match timeout(PATIENCE, api.list_metadata(&ListParams::default().limit(1))).await {
-                Ok(Ok(_)) => self.follow_while_defined().await,
-                Ok(Err(kube::Error::Api(status))) if status.code == 404 => {
+            match resource.probe_after_backoff(Some(&self.objects.networks_wanted)).await {
+                Availability::Served => self.follow_while_defined().await,
+                Availability::Missing => {
+                    self.forget_all_but(Kind::Network, &BTreeSet::new());
                     self.objects.cache.set_networks(NetworkList::Off);
                 }
-                Ok(Err(kube::Error::Api(status))) if status.code == 403 => {
+                Availability::Unknown(RequestError::Kube(kube::Error::Api(status))) if status.code == 403 => {
                     let is_news = self.note_known();
                     if is_news {
                         warn!(why = status.message, "cannot watch NetworkAttachmentDefinitions; ignoring them");
                     }
                 }
                 // The watches of the other kinds report an API server that fails.
-                _ => {}
+                Availability::Unknown(_) => {}
             }
-            sleep(pause(0)).await;
-            _ = timeout(pause(failures), self.objects.networks_wanted.notified()).await;
-            failures = failures.saturating_add(1);
         }
     }
 

@@ -6,6 +6,7 @@
 //! | `response` | request timeouts and one-line error messages |
 //! | `backoff` | backoff between retries |
 //! | `listing` | paginated lists |
+//! | `optional_resource` | the retry loop of a watch whose CRD may be missing |
 //! | `live` | the cached form of one object |
 //! | `watched` | the watched kinds and their deserialization |
 
@@ -13,6 +14,7 @@ mod absence;
 mod backoff;
 mod listing;
 mod live;
+mod optional_resource;
 mod response;
 mod watched;
 
@@ -20,6 +22,7 @@ pub use absence::{Absent, or_absent};
 pub use backoff::{Backoff, PAUSE_MAX, pause};
 pub use listing::list_all;
 pub use live::{Live, is_newer};
+pub use optional_resource::{AbsenceCheck, Availability, OptionalResource, is_served};
 pub use response::{FailedRequest, PATIENCE, RequestError, answered, cause};
 pub use watched::{
     Egresses, ExternalIpPools, IpPools, Namespaces, Networks, Nodes, Pods, StatefulSets, Watchable, Watched,

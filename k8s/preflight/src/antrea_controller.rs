@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use holdfast_k8s_client::{RequestError, or_absent};
+use holdfast_k8s_client::{RequestError, is_served, or_absent};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
@@ -88,19 +88,6 @@ pub enum ConfigError {
     /// This file is malformed.
     #[error("failed to parse {0}: {1}")]
     Malformed(&'static str, #[source] Box<serde_saphyr::Error>),
-}
-
-/// Whether API discovery lists a resource.
-async fn is_served(client: &Client, resource: &ApiResource) -> Result<bool, kube::Error> {
-    match client.list_api_group_resources(&resource.api_version).await {
-        Ok(served) => Ok(served.resources.iter().any(|it| it.name == resource.plural)),
-        // A group without CRDs gets the same plain 404 that a proxy might send, so only the list of groups can tell.
-        Err(error) => {
-            let groups = client.list_api_groups().await?.groups;
-            let mut versions = groups.iter().flat_map(|group| &group.versions);
-            if versions.any(|it| it.group_version == resource.api_version) { Err(error) } else { Ok(false) }
-        }
-    }
 }
 
 impl AntreaController {

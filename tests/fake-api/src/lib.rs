@@ -166,6 +166,7 @@ impl Api {
         }
         let (code, answer) = match self.proxied(&path) {
             Some(body) => (404, body),
+            None if path == "/apis" => (200, json!({"groups": []}).to_string()),
             None if is_list => in_text(self.list(&path, query)),
             None => in_text(self.respond(&parts.method, &path, &body, manager)),
         };

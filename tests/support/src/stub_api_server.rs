@@ -98,6 +98,7 @@ async fn answer(
     }
     let segments: Vec<&str> = path.trim_matches('/').split('/').collect();
     let kind = match segments.last().copied() {
+        Some("apis") => return Json(json!({"groups": []})).into_response(),
         _ if path.contains("/customresourcedefinitions/") => return Json(definition(path)).into_response(),
         Some(
             kind @ ("pods" | "nodes" | "namespaces" | "services" | "statefulsets" | "ippools" | "externalippools"

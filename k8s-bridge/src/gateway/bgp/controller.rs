@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_k8s_client::AbsenceCheck;
 use holdfast_k8s_objects::crds::bgp_policy::{DEFINITION, GROUP, KIND, PLURAL, VERSION};
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_statemachine::Name;
@@ -51,21 +52,20 @@ impl BgpController {
     pub async fn run(self, client: Client, nodes: mpsc::UnboundedReceiver<WatchEvent>) {
         let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(GROUP, VERSION, KIND), PLURAL);
         let api = Api::<DynamicObject>::all_with(client.clone(), &resource);
-        let of_policies = Watcher { api: api.clone(), fields: None, definition: Some(DEFINITION), what: "BGPPolicies" };
+        let of_policies = Watcher { api: api.clone(), fields: None, what: "BGPPolicies" };
         let secret_name = format!("{}/{SECRET}", client.default_namespace());
         let of_secret = Watcher {
             api: Api::default_namespaced_with(client, &ApiResource::erase::<Secret>(&())),
             // With this selector, RBAC can limit a list and a watch to one name.
             fields: Some(format!("metadata.name={SECRET}")),
-            definition: None,
             what: "the Secret of BGP passwords",
         };
         let (put_policies, policies) = watch::channel(Listing::default());
         let (put_secret, secret) = watch::channel(Listing::default());
         let (put_reports, reports) = watch::channel(Vec::new());
         tokio::select! {
-            () = Box::pin(of_policies.run(put_policies)) => {}
-            () = Box::pin(of_secret.run(put_secret)) => {}
+            () = Box::pin(of_policies.run(AbsenceCheck::Crd(DEFINITION), put_policies)) => {}
+            () = Box::pin(of_secret.run(AbsenceCheck::BuiltIn, put_secret)) => {}
             () = Box::pin(writer::write(api, reports)) => {}
             () = self.follow(nodes, policies, secret, &secret_name, put_reports) => {}
         }

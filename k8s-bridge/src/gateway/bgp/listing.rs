@@ -5,13 +5,11 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use holdfast_k8s_client::{PAUSE_MAX, RequestError, answered, or_absent, pause};
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::api::{DynamicObject, ListParams};
+use holdfast_k8s_client::{AbsenceCheck, Availability, OptionalResource};
+use kube::api::DynamicObject;
 use kube::runtime::watcher::{Config, Event, watcher};
 use kube::{Api, ResourceExt};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 /// What is known of the objects of a resource.
@@ -28,48 +26,29 @@ pub struct Watcher {
     pub api: Api<DynamicObject>,
     /// A field selector.
     pub fields: Option<String>,
-    /// The name of their CRD, if they have one.
-    pub definition: Option<&'static str>,
     /// What the log calls them.
     pub what: &'static str,
 }
 
 impl Watcher {
     /// Keeps the listing up to date, until the future is dropped.
-    pub async fn run(self, listing: watch::Sender<Listing>) {
-        let mut failures = 0_u32;
+    pub async fn run(self, absence_check: AbsenceCheck, listing: watch::Sender<Listing>) {
+        let mut resource = OptionalResource::new(self.api.clone(), self.fields.clone(), absence_check);
         loop {
-            match self.probe().await.map_err(|error| error.to_string()) {
-                Ok(true) => {
-                    let began = Instant::now();
-                    self.follow(&listing).await;
-                    // A watch that has lasted has worked, so the backoff starts again.
-                    if began.elapsed() > PAUSE_MAX {
-                        failures = 0;
+            match resource.probe_after_backoff(None).await {
+                Availability::Served => self.follow(&listing).await,
+                Availability::Missing => {
+                    listing.send_replace(Listing { objects: Some(BTreeMap::new()), failure: None });
+                }
+                Availability::Unknown(error) => {
+                    let why = error.to_string();
+                    if listing.borrow().failure.as_ref() != Some(&why) {
+                        warn!(why, "cannot watch {}; agents keep their BGP configuration", self.what);
+                        listing.send_modify(|it| it.failure = Some(why));
                     }
                 }
-                Ok(false) => _ = listing.send_replace(Listing { objects: Some(BTreeMap::new()), failure: None }),
-                Err(why) if listing.borrow().failure.as_ref() == Some(&why) => {}
-                Err(why) => {
-                    warn!(why, "cannot watch {}; agents keep their BGP configuration", self.what);
-                    listing.send_modify(|it| it.failure = Some(why));
-                }
             }
-            sleep(pause(failures)).await;
-            failures = failures.saturating_add(1);
         }
-    }
-
-    /// Whether the resource is defined. kube's watcher would log every refusal as a warning.
-    async fn probe(&self) -> Result<bool, RequestError> {
-        let params = ListParams { field_selector: self.fields.clone(), limit: Some(1), ..ListParams::default() };
-        let Err(error) = answered(async { Ok(self.api.list(&params).await) }).await? else { return Ok(true) };
-        let is_missing = matches!(&error, kube::Error::Api(status) if status.code == 404);
-        let Some(name) = self.definition.filter(|_| is_missing) else { return Err(error.into()) };
-        // A proxy may answer 404 too, and that must not end all BGP sessions.
-        let definitions = Api::<CustomResourceDefinition>::all(self.api.clone().into_client());
-        let read = async { or_absent::<CustomResourceDefinition, _>(definitions.get(name).await, &(), name) };
-        if answered(read).await?.is_ok() { Err(error.into()) } else { Ok(false) }
     }
 
     /// Lists and watches until a request fails.

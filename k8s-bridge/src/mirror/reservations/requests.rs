@@ -20,7 +20,7 @@ use crate::mirror::requests::{Failure, done};
 
 const API_VERSION: &str = "holdfast.dev/v1beta1";
 
-fn resource() -> ApiResource {
+pub fn resource() -> ApiResource {
     let kind = GroupVersionKind::gvk("holdfast.dev", "v1beta1", "Reservation");
     ApiResource::from_gvk_with_plural(&kind, "reservations")
 }

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use holdfast_k8s_client::{Backoff, cause, pause};
+use holdfast_k8s_client::{AbsenceCheck, Availability, Backoff, OptionalResource, cause};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Source;
@@ -28,13 +28,21 @@ const UNDEFINED: &str = "the Reservation CRD is not installed; apply deploy/crds
 impl<L: Ledger> Reservations<L> {
     /// Follows them until the future is dropped.
     pub(super) async fn follow(&self) {
+        let absence_check = AbsenceCheck::Discovery(requests::resource());
+        let mut resource = OptionalResource::new(requests::all(&self.objects.client), None, absence_check);
         loop {
-            self.follow_while_defined().await;
-            tokio::time::sleep(pause(0)).await;
+            match resource.probe_after_backoff(None).await {
+                Availability::Served => self.follow_while_defined().await,
+                Availability::Missing => {
+                    *self.shown.all() = None;
+                    self.not_shown(UNDEFINED);
+                }
+                Availability::Unknown(error) => self.report_watch_failure(&error.to_string()),
+            }
         }
     }
 
-    /// Follows them until their definition is deleted.
+    /// Follows them until a request gets a 404.
     async fn follow_while_defined(&self) {
         let config = Config::default().page_size(PAGE);
         let events = watcher(requests::all(&self.objects.client), config).backoff(Backoff::default());
@@ -58,22 +66,21 @@ impl<L: Ledger> Reservations<L> {
                     self.shown.remove(&key, &view.uid);
                     self.queues.show_reservation(key);
                 }
-                Err(error) => {
-                    let (code, why) = code_and_cause(&error);
-                    let is_followed = self.shown.all().is_some();
-                    match code {
-                        // The watcher lists again at once.
-                        Some(410) => {}
-                        Some(404) if is_followed => {
-                            *self.shown.all() = None;
-                            return self.not_shown(UNDEFINED);
-                        }
-                        Some(404) => self.not_shown(UNDEFINED),
-                        _ if is_followed => self.feedback.report.failed(&format_args!("Reservation: {why}")),
-                        _ => self.not_shown(&why),
-                    }
-                }
+                Err(error) => match code_and_cause(&error) {
+                    // The watcher lists again at once.
+                    (Some(410), _) => {}
+                    (Some(404), _) => return,
+                    (_, why) => self.report_watch_failure(&why),
+                },
             }
+        }
+    }
+
+    fn report_watch_failure(&self, why: &str) {
+        if self.shown.all().is_some() {
+            self.feedback.report.failed(&format_args!("Reservation: {why}"));
+        } else {
+            self.not_shown(why);
         }
     }
 
