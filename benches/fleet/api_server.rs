@@ -1,28 +1,13 @@
-//! An in-memory Kubernetes API on loopback: paged lists, watches, and writes with optimistic concurrency.
-//!
-//! Collections are told apart by their plural alone, and selectors are ignored. Pods are generated for each list, and
-//! not stored.
+//! The fleet's Kubernetes API: a fake server with the churn of Nodes and Pods.
 
-use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
-use axum::Router;
-use axum::body::{Body, Bytes};
-use axum::extract::{Query, State};
-use axum::http::{Method, StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
-use futures::{StreamExt, stream};
-use serde::Deserialize;
+use holdfast_fake_api::loopback::Store;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::objects::{PODS_PER_NODE, Shape};
 use crate::tokens::ISSUER;
@@ -35,74 +20,35 @@ const POD_LIFETIME: Duration = Duration::from_secs(500);
 /// It stops when it is dropped.
 pub struct ApiServer {
     pub store: Arc<Store>,
-    address: SocketAddr,
+    pub kubeconfig: PathBuf,
     _runtime: Runtime,
 }
 
-pub struct Store {
-    shape: Shape,
-    key_set: Value,
-    collections: Mutex<HashMap<String, Collection>>,
-}
-
-struct Collection {
-    objects: BTreeMap<String, Value>,
-    /// The watch event of each write. An object's resourceVersion is the number of its event, plus one.
-    events: watch::Sender<Vec<Bytes>>,
-    written: Instant,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Parameters {
-    limit: Option<usize>,
-    #[serde(rename = "continue")]
-    from: Option<String>,
-    watch: bool,
-    resource_version: Option<usize>,
-    timeout_seconds: Option<u64>,
-}
-
 impl ApiServer {
-    pub fn start(shape: Shape, key_set: Value) -> Result<ApiServer> {
-        let store = Arc::new(Store { shape, key_set, collections: Mutex::default() });
+    pub fn start(shape: Shape, key_set: Value, directory: &Path) -> Result<ApiServer> {
+        let store =
+            Store::new(shape.nodes * PODS_PER_NODE, Box::new(move |number, version| pod_at(shape, number, version)));
+        store.put_document("/.well-known/openid-configuration", json!({"issuer": ISSUER}));
+        store.put_document("/openid/v1/jwks", key_set);
+        shape.objects().for_each(|(plural, object)| store.put(plural, object));
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
-        let (address, routes) = (listener.local_addr()?, Router::new().fallback(answer).with_state(store.clone()));
-        shape.objects().for_each(|(plural, object)| drop(store.with(plural, |it| it.put(object))));
-        runtime.spawn(async move { axum::serve(listener, routes).await });
-        runtime.spawn(report_nodes(store.clone()));
-        runtime.spawn(replace_pods(store.clone()));
-        Ok(ApiServer { store, address, _runtime: runtime })
-    }
-
-    pub fn put(&self, plural: &str, object: Value) {
-        self.store.with(plural, |it| it.put(object));
-    }
-
-    pub fn kubeconfig(&self, directory: &Path) -> Result<PathBuf> {
-        let config = json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": "fleet",
-            "clusters": [{"name": "fleet", "cluster": {"server": format!("http://{}", self.address)}}],
-            "users": [{"name": "fleet", "user": {}}],
-            "contexts": [{"name": "fleet", "context": {"cluster": "fleet", "user": "fleet"}}],
-        });
-        let path = directory.join("kubeconfig");
-        std::fs::write(&path, config.to_string())?;
-        Ok(path)
+        let kubeconfig = runtime.block_on(store.serve("127.0.0.1:0", directory))?;
+        runtime.spawn(report_nodes(store.clone(), shape));
+        runtime.spawn(replace_pods(store.clone(), shape));
+        Ok(ApiServer { store, kubeconfig, _runtime: runtime })
     }
 }
 
-async fn report_nodes(store: Arc<Store>) {
-    let mut ticks = tokio::time::interval(NODE_STATUS / store.shape.nodes);
-    for number in (0..store.shape.nodes).cycle() {
+async fn report_nodes(store: Arc<Store>, shape: Shape) {
+    let mut ticks = tokio::time::interval(NODE_STATUS / shape.nodes);
+    for number in (0..shape.nodes).cycle() {
         ticks.tick().await;
-        store.with("nodes", |it| it.put(store.shape.node(number)));
+        store.put("nodes", shape.node(number));
     }
 }
 
-async fn replace_pods(store: Arc<Store>) {
-    let (shape, mut ticks) = (store.shape, tokio::time::interval(POD_LIFETIME / store.shape.nodes));
+async fn replace_pods(store: Arc<Store>, shape: Shape) {
+    let mut ticks = tokio::time::interval(POD_LIFETIME / shape.nodes);
     for replaced in 0.. {
         ticks.tick().await;
         let (number, generation) = (first_replaced_pod(shape) + replaced % shape.nodes, replaced / shape.nodes);
@@ -123,174 +69,4 @@ fn pod_at(shape: Shape, number: u32, version: usize) -> String {
     let replaced = u32::try_from(version / 2).expect("a run is minutes long");
     let turn = number.checked_sub(first_replaced_pod(shape));
     shape.pod(number, turn.map_or(0, |turn| replaced.saturating_sub(turn).div_ceil(shape.nodes)), 1)
-}
-
-impl Store {
-    /// When an object of a collection was last written. The counts of Pods never rest, and are ignored.
-    pub fn written(&self, plural: &str) -> Instant {
-        self.with(plural, |it| it.written)
-    }
-
-    fn with<T>(&self, plural: &str, work: impl FnOnce(&mut Collection) -> T) -> T {
-        let empty =
-            || Collection { objects: BTreeMap::new(), events: watch::Sender::default(), written: Instant::now() };
-        work(self.lock().entry(plural.to_owned()).or_insert_with(empty))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Collection>> {
-        self.collections.lock().expect("nobody has panicked")
-    }
-
-    /// One page. Its token has the offset of the next, and the version of the first, from which the watch begins.
-    fn list(&self, plural: &str, parameters: &Parameters) -> Response {
-        let token = parameters.from.as_ref().and_then(|token| token.split_once('-'));
-        let token = token.and_then(|(from, version)| from.parse::<usize>().ok().zip(version.parse::<usize>().ok()));
-        let (from, version) = token.unwrap_or_else(|| (0, self.with(plural, |it| it.version())));
-        let limit = parameters.limit.unwrap_or(usize::MAX);
-        let items: Vec<String> = if plural == "pods" {
-            (0..self.shape.nodes * PODS_PER_NODE)
-                .skip(from)
-                .take(limit)
-                .map(|it| pod_at(self.shape, it, version))
-                .collect()
-        } else {
-            self.with(plural, |it| it.objects.values().skip(from).take(limit).map(Value::to_string).collect())
-        };
-        let next = if items.len() == limit { format!("{}-{version}", from + limit) } else { String::new() };
-        let metadata = json!({"resourceVersion": version.to_string(), "continue": next});
-        respond(
-            StatusCode::OK,
-            format!(r#"{{"apiVersion":"v1","kind":"List","metadata":{metadata},"items":[{}]}}"#, items.join(",")),
-        )
-    }
-
-    fn watch(&self, plural: &str, parameters: &Parameters) -> Response {
-        let (events, newest) = self.with(plural, |it| (it.events.subscribe(), it.version()));
-        let sent = parameters.resource_version.unwrap_or(newest).saturating_sub(1);
-        let lines = stream::unfold((events, sent), |(mut events, sent)| async move {
-            let line = events.wait_for(|all| all.len() > sent).await.ok().map(|all| all[sent].clone())?;
-            Some((Ok::<_, Infallible>(line), (events, sent + 1)))
-        });
-        let timeout = Duration::from_secs(parameters.timeout_seconds.unwrap_or(1_800));
-        Body::from_stream(lines.take_until(sleep(timeout))).into_response()
-    }
-}
-
-impl Collection {
-    fn version(&self) -> usize {
-        self.events.borrow().len() + 1
-    }
-
-    fn send_event(&self, kind: &str, object: &str) {
-        let event = format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n");
-        self.events.send_modify(|events| events.push(event.into()));
-    }
-
-    /// Stores an object with the metadata that the API server maintains, and returns it.
-    fn put(&mut self, mut object: Value) -> Value {
-        let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let (version, before) = (self.version() + 1, self.objects.get(&name).unwrap_or(&Value::Null));
-        let generation =
-            before["metadata"]["generation"].as_u64().unwrap_or(0) + u64::from(before["spec"] != object["spec"]);
-        let (uid, now) = (format!("0b7ec700-0000-4000-8000-{version:012}"), jiff::Timestamp::now().to_string());
-        let metadata = &mut object["metadata"];
-        for (field, first) in [("uid", uid), ("creationTimestamp", now)] {
-            if metadata[field].is_null() {
-                metadata[field] = before["metadata"].get(field).cloned().unwrap_or_else(|| first.into());
-            }
-        }
-        metadata["generation"] = generation.into();
-        metadata["resourceVersion"] = version.to_string().into();
-        let kind = if before.is_null() { "ADDED" } else { "MODIFIED" };
-        self.send_event(kind, &object.to_string());
-        let essence =
-            |it: &Value| [&it["spec"], &it["status"]["conditions"], &it["status"]["egressNode"]].map(Value::clone);
-        if self.objects.insert(name, object.clone()).is_none_or(|before| essence(&before) != essence(&object)) {
-            self.written = Instant::now();
-        }
-        object
-    }
-
-    /// Answers a request for one object, or for its status.
-    fn serve(&mut self, method: &Method, name: &str, is_status: bool, body: Value) -> Result<Value, StatusCode> {
-        let Some(mut object) = self.objects.get(name).cloned() else {
-            // A PUT creates a Lease.
-            return if method == Method::PUT && !is_status { Ok(self.put(body)) } else { Err(StatusCode::NOT_FOUND) };
-        };
-        if body["metadata"].get("resourceVersion").is_some_and(|it| *it != object["metadata"]["resourceVersion"]) {
-            return Err(StatusCode::CONFLICT);
-        }
-        match method.as_str() {
-            "GET" => return Ok(object),
-            "PUT" if is_status => object["status"] = body["status"].clone(),
-            "PUT" => object = body,
-            "PATCH" => merge(&mut object, body),
-            _ => return Err(StatusCode::METHOD_NOT_ALLOWED),
-        }
-        Ok(self.put(object))
-    }
-}
-
-/// Applies a JSON merge patch (RFC 7386).
-fn merge(target: &mut Value, patch: Value) {
-    match (target, patch) {
-        (Value::Object(fields), Value::Object(patch)) => {
-            for (name, value) in patch {
-                if value.is_null() {
-                    fields.remove(&name);
-                } else {
-                    merge(fields.entry(name).or_insert(Value::Null), value);
-                }
-            }
-        }
-        (target, patch) => *target = patch,
-    }
-}
-
-async fn answer(
-    State(store): State<Arc<Store>>,
-    Query(parameters): Query<Parameters>,
-    method: Method,
-    uri: Uri,
-    body: Bytes,
-) -> Response {
-    let found = |object: &Value| respond(StatusCode::OK, object.to_string());
-    let segments: Vec<&str> = uri.path().trim_matches('/').split('/').collect();
-    let (group, path) = match &segments[..] {
-        [".well-known", "openid-configuration"] => return found(&json!({"issuer": ISSUER})),
-        ["openid", "v1", "jwks"] => return found(&store.key_set),
-        ["api", _, path @ ..] => ("", path),
-        ["apis", group, _, path @ ..] => (*group, path),
-        _ => return StatusCode::NOT_FOUND.into_response(),
-    };
-    let path = if path.len() > 2 && path[0] == "namespaces" { &path[2..] } else { path };
-    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-    match path {
-        ["customresourcedefinitions", name] => {
-            let metadata = json!({"name": name, "labels": {"holdfast.dev/crds": "standalone"}});
-            found(&json!({"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": metadata}))
-        }
-        // Before a replica has the keys, it asks for a review. The agent then tries again.
-        ["tokenreviews"] => StatusCode::SERVICE_UNAVAILABLE.into_response(),
-        [plural] if method == Method::POST => found(&store.with(plural, |it| it.put(body))),
-        [plural] if parameters.watch => store.watch(plural, &parameters),
-        [plural] => store.list(plural, &parameters),
-        [plural, name, rest @ ..] => match store.with(plural, |it| it.serve(&method, name, !rest.is_empty(), body)) {
-            Ok(object) => found(&object),
-            Err(code) => {
-                let reason = code.canonical_reason().unwrap_or_default().replace(' ', "");
-                let status = json!({
-                    "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code.as_u16(), "reason": reason,
-                    "message": format!("{plural} {name}: {code}"),
-                    "details": {"name": name, "group": group, "kind": plural},
-                });
-                respond(code, status.to_string())
-            }
-        },
-        [] => StatusCode::NOT_FOUND.into_response(),
-    }
-}
-
-fn respond(code: StatusCode, json: String) -> Response {
-    (code, [("content-type", "application/json")], json).into_response()
 }

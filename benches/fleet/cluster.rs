@@ -91,8 +91,8 @@ impl Cluster {
 
         let mut endpoints = free_addresses(3 + plan.processes as usize);
         let (tunnels, issuer) = (endpoints.split_off(3), Issuer::new()?);
-        let api = ApiServer::start(shape, issuer.key_set())?;
-        let mut replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig(&directory)?, &plan.options)?;
+        let api = ApiServer::start(shape, issuer.key_set(), &directory)?;
+        let mut replicas = Replicas::start(&directory, &endpoints, &api.kubeconfig, &plan.options)?;
         // So the gateways join first, and become the witnesses. Other agents share their thread with a thousand.
         replicas.wait_until("the import ends", plan.patience, Replicas::has_imported)?;
         let certificates = replicas.certificates.clone();
@@ -105,7 +105,7 @@ impl Cluster {
         cluster.until("all agents know their Pods", SystemTime::UNIX_EPOCH, |all| all.listed == all.running)?;
         cluster.until("all CNI ADDs are recorded", SystemTime::UNIX_EPOCH, |all| all.attached == all.running)?;
         // Earlier Egresses would stay on the gateways whose agents came first.
-        (0..shape.nodes).for_each(|number| cluster.api.put(objects::EGRESSES, objects::egress(number)));
+        (0..shape.nodes).for_each(|number| cluster.api.store.put(objects::EGRESSES, objects::egress(number)));
         cluster.settle()?;
         Ok(cluster)
     }

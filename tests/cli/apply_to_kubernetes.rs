@@ -1,6 +1,6 @@
 //! `holdfast apply` against a controller that watches the Kubernetes API.
 
-use holdfast_test_support::stub_api_server::Stub;
+use holdfast_fake_api::loopback::Store;
 use holdfast_test_support::{Process, command, free_addresses, manifests, run};
 
 const POOL: &str = "
@@ -15,9 +15,9 @@ spec: {ipRanges: [{cidr: 198.18.0.0/29}], nodeSelector: {}}
 async fn apply_warns_that_kubectl_will_not_show_the_objects() {
     let addresses = free_addresses(2);
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let stub = Stub::start(&addresses[0], 0).await;
+    let store = Store::new(0, Box::new(|_, _| String::new()));
     let mut serve = command();
-    serve.env("KUBECONFIG", stub.kubeconfig(directory.path()));
+    serve.env("KUBECONFIG", store.serve(&addresses[0], directory.path()).await.expect("the address is free"));
     serve.args(["serve", "--kubernetes", "--name", "a", "--listen", &addresses[1], "--disk-watermark", "0"]);
     serve.args(["--initial-members", &format!("a={}", addresses[1])]);
     serve.arg("--data-dir").arg(directory.path().join("data"));

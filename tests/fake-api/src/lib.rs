@@ -1,4 +1,7 @@
-//! A fake in-memory API server with fault injection.
+//! A fake Kubernetes API server: [`Api`] runs in the test's process and injects faults, and [`loopback`] serves whole
+//! replicas over HTTP.
+
+pub mod loopback;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -12,7 +12,6 @@ pub mod metrics;
 mod process;
 pub mod requests;
 mod secured;
-pub mod stub_api_server;
 mod wait;
 
 pub use binary::{PATIENCE, Ran, SLOW_ELECTIONS, binary, command, command_of, holdfast, run};
