@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_k8s_objects::key::Key;
 use jiff::Timestamp;
 
-/// The objects whose last write failed. Each stays until it shows what it should, or is gone.
+/// The objects whose last write failed. Each stays until it is up to date or deleted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Failures {
     listed: BTreeMap<Key, (Timestamp, String)>,
@@ -14,12 +14,11 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// The most objects whose reason is kept. While the API server is unreachable, each object to write has one.
+    /// The maximum number of objects whose error is kept. While the API server is unreachable, every write fails.
     pub const LISTED_MAX: usize = 100;
-    /// The longest reason that is kept, in bytes.
     const WHY_MAX: usize = 1_024;
 
-    /// Notes the newest failure of an object.
+    /// Records the latest failure of an object.
     pub fn add(&mut self, object: &Key, at: Timestamp, mut why: String) {
         if self.listed.len() >= Failures::LISTED_MAX && !self.listed.contains_key(object) {
             self.others.insert(object.clone());
@@ -30,7 +29,7 @@ impl Failures {
         self.listed.insert(object.clone(), (at, why));
     }
 
-    /// Notes that an object shows what it should, or is gone.
+    /// Clears the failure of an object that is up to date or deleted.
     pub fn remove(&mut self, object: &Key) {
         if self.listed.remove(object).is_none() {
             self.others.remove(object);
@@ -42,7 +41,7 @@ impl Failures {
         self.listed.iter()
     }
 
-    /// How many objects there are.
+    /// The number of failed objects, listed or not.
     pub fn total(&self) -> usize {
         self.listed.len() + self.others.len()
     }

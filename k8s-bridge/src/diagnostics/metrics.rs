@@ -6,38 +6,38 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-/// What the bridge has timed and counted over all of its leader sessions. Histograms are in seconds.
+/// The bridge's histograms and counters, over all of its leader sessions. Histograms are in seconds.
 #[derive(Debug)]
 pub struct Metrics {
-    /// One reconcile pass, with its proposals.
+    /// The duration of a reconcile pass, including its proposals.
     pub reconcile: Histogram,
-    /// One write of a status that the API server accepted.
+    /// The duration of a successful status write.
     pub status_write: Histogram,
-    /// Writes that were refused because the object had changed meanwhile.
+    /// Writes that failed because the object had changed in the meantime.
     pub conflicts: Counter,
     session: Mutex<Option<Weak<dyn Loaded>>>,
 }
 
-/// How busy a leader session is. A budget's share is above 1 while writes wait for it.
+/// The queue lengths and rate limit usage of a leader session. A usage is above 1 while writes are throttled.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
-    /// Objects that are due for a reconcile in the lane `placement`.
+    /// Objects queued for a reconcile in the `placement` lane.
     pub placement_queue: usize,
-    /// The same in the lane `addresses`.
+    /// Objects queued for a reconcile in the `addresses` lane.
     pub addresses_queue: usize,
-    /// Reservations that are due for a write.
+    /// Reservations queued for a write.
     pub reservations_queue: usize,
-    /// The share in use of the budget for writes of specs.
+    /// The usage of the rate limit for spec writes.
     pub spec_budget: f64,
-    /// The same for writes of statuses.
+    /// The usage of the rate limit for status writes.
     pub status_budget: f64,
-    /// The same for the bytes of statuses.
+    /// The usage of the rate limit for status bytes.
     pub byte_budget: f64,
-    /// The same for the bytes for which Pods wait; 0 unless tenants are paced.
+    /// The usage of the rate limit for the status bytes that Pods wait for; 0 unless tenants are rate-limited.
     pub pods_budget: f64,
 }
 
-/// The part of a leader session that has its queues and budgets.
+/// The part of a leader session that owns its work queues and rate limits.
 pub(crate) trait Loaded: Send + Sync {
     fn load(&self) -> Load;
 }
@@ -55,13 +55,13 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// The load now. There is none without a leader session.
+    /// The current load, which is zero without a leader session.
     pub fn load(&self) -> Load {
         let session = self.session.lock().as_ref().and_then(Weak::upgrade);
         session.map(|session| session.load()).unwrap_or_default()
     }
 
-    /// Takes the load from this session for as long as it lives.
+    /// Reports the load of this session until the session is dropped.
     pub(crate) fn follow(&self, session: Weak<dyn Loaded>) {
         *self.session.lock() = Some(session);
     }

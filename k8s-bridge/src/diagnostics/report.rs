@@ -18,72 +18,72 @@ use super::metrics::Metrics;
 #[derive(Debug, Default)]
 pub struct Report {
     state: Mutex<State>,
-    /// How long its work takes, and how much of it there is.
+    /// Latency and load measurements.
     pub metrics: Metrics,
 }
 
-/// The state of the bridge at one moment.
+/// A snapshot of the bridge's state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct State {
-    /// What the bridge does now. As long as its lanes do different things, it is what the slowest of them does.
+    /// The current phase. While the lanes are in different phases, it is that of the slowest lane.
     pub phase: Phase,
-    /// The lanes, from the first lists on.
+    /// The state of each lane, once listing has begun.
     pub lanes: BTreeMap<Lane, LaneState>,
-    /// How many objects may need a write, in all lanes.
+    /// The number of objects that may need a write, in all lanes.
     pub unwritten: usize,
-    /// Since when the oldest of them has needed one.
+    /// The time at which the oldest pending write was queued.
     pub behind_since: Option<Instant>,
-    /// How many of them have a status that is held back by the budget in bytes.
+    /// The number of pending status writes that the byte rate limit delays.
     pub held_back: usize,
-    /// Since when the first of these has been held back.
+    /// The time at which the oldest of these writes was first delayed.
     pub held_back_since: Option<Instant>,
-    /// The newest failure of any request, and its time. It stays after the cause is gone.
+    /// The latest error of any request, and its time. It is kept after the cause is gone.
     pub last_error: Option<(Timestamp, String)>,
-    /// The objects whose last write failed, until they show what they should.
+    /// The objects whose last write failed, until they are up to date.
     pub failures: Failures,
-    /// How many writes of a `status` the API server has accepted.
+    /// The number of successful status writes.
     pub status_writes: u64,
-    /// How many bytes of JSON these had together.
+    /// The total size of those writes, in bytes of JSON.
     pub status_bytes: u64,
-    /// How many writes of an Egress's addresses the API server has accepted.
+    /// The number of successful writes of egress IPs to an Egress's spec.
     pub spec_writes: u64,
-    /// How often another writer's change was overwritten with what the ledger says.
+    /// The number of times that another writer's change was reverted to the ledger's state.
     pub repairs: u64,
-    /// How many Events were written.
+    /// The number of Events written.
     pub events: u64,
-    /// How many Events were dropped.
+    /// The number of Events dropped.
     pub events_dropped: u64,
     /// The objects that another writer keeps changing, with that writer's name.
     pub contested: BTreeMap<Key, String>,
-    /// The objects that cannot be read or that the ledger refuses, and why.
+    /// The objects that are invalid or that the ledger rejects, with the reason.
     pub refused: BTreeMap<Key, String>,
-    /// How many IPs are used by several running Pods.
+    /// The number of IPs that several running Pods use.
     pub duplicate_addresses: usize,
-    /// The watch of each kind that is followed.
+    /// The state of each kind's watch.
     pub watches: BTreeMap<Kind, Watch>,
-    /// Why there are no Reservations, if so. The bridge works without them.
+    /// The reason why Reservation objects are not written, if so. The bridge works without them.
     pub reservations_not_shown: Option<String>,
-    /// What the adoption left out, if this process did it. It stays when another replica leads.
+    /// The claims that the adoption skipped, if this process ran it. They are kept after a leader change.
     pub passed_over: PassedOver,
 }
 
 /// The state of one lane.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LaneState {
-    /// What it does now.
+    /// The lane's current phase.
     pub phase: Phase,
-    /// Its objects that may need a write.
+    /// The objects that may need a write.
     unwritten: Backlog,
-    /// Those of them whose status is held back.
+    /// The subset whose status write is delayed by the rate limit.
     held_back: Backlog,
 }
 
 /// Objects that wait for a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// How many there are.
+    /// The number of objects.
     pub objects: usize,
-    /// Since when the first of them has waited.
+    /// The time at which the oldest one was queued.
     pub since: Option<Instant>,
 }
 
@@ -96,28 +96,28 @@ impl Backlog {
 /// The watch of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watch {
-    /// Since when it has been up, or down.
+    /// The time of the last transition between up and down.
     pub since: Timestamp,
-    /// Why it is down. `None` while it is up.
+    /// The error that broke the watch. `None` while it is up.
     pub down: Option<String>,
 }
 
-/// What the adoption left out without a conflict: claims whose owner is gone, or that cannot be read.
+/// The claims that the adoption skipped without a conflict, because they are invalid or their owner is gone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PassedOver {
-    /// The first [`PassedOver::LISTED_MAX`] of them: the object that makes the claim, and why it was left out.
+    /// The first [`PassedOver::LISTED_MAX`] claims: the claiming object, and the reason for skipping it.
     pub listed: Vec<(Key, String)>,
-    /// How many there are.
+    /// The number of skipped claims, listed or not.
     pub total: u64,
 }
 
 impl PassedOver {
-    /// The ledger keeps as many conflicts.
+    /// The maximum number of listed claims. The ledger keeps the same number of conflicts.
     pub const LISTED_MAX: usize = AdoptionRow::CONFLICTS_MAX;
-    /// The longest reason, in bytes. It is that of an Event's note, because a claim may be of any length.
+    /// The same limit as for an Event's note. A claim may be of any length.
     const WHY_MAX: usize = 1_024;
 
-    /// Adds one.
+    /// Records a skipped claim.
     pub fn add(&mut self, object: Key, mut why: String) {
         self.total += 1;
         if self.listed.len() < PassedOver::LISTED_MAX {
@@ -127,43 +127,43 @@ impl PassedOver {
     }
 }
 
-/// What a bridge or one of its lanes does. The phases are in the order in which they follow each other.
+/// The phase of the bridge or of one lane. The variants are in chronological order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Nothing: this replica does not lead.
+    /// Idle, because this replica is not the leader.
     #[default]
     Following,
-    /// It checks that the API server is what its mode needs.
+    /// Checking that the cluster meets the requirements of the mode.
     Checking,
-    /// Nothing: the API server is not what its mode needs. It checks again now and then.
+    /// Idle, because the cluster fails those checks. They are repeated periodically.
     Unfit {
-        /// Since when this leader has found it so.
+        /// The time at which this leader first saw the checks fail.
         since: Timestamp,
-        /// Why.
+        /// The reason for the failure.
         why: String,
     },
-    /// It lists the objects.
+    /// Listing the objects.
     Listing,
-    /// It imports the existing allocations, on the first start of a Raft cluster.
+    /// Importing the existing allocations, on the first start of a Raft cluster.
     Adopting,
-    /// It compares all listed objects with the ledger.
+    /// Comparing all listed objects with the ledger.
     Comparing,
-    /// It follows the Kubernetes API and the ledger.
+    /// Watching the Kubernetes API and the ledger.
     Working,
 }
 
 impl Report {
-    /// The state as it is now.
+    /// A snapshot of the current state.
     pub fn state(&self) -> State {
         self.change(|state| state.clone())
     }
 
-    /// Notes a failure. Whatever failed is tried again.
+    /// Records an error. The failed operation is retried.
     pub fn failed(&self, why: &impl ToString) {
         self.change(|state| state.last_error = Some((Timestamp::now(), why.to_string())));
     }
 
-    /// Notes that a write of an object failed. It is tried again.
+    /// Records a failed write of an object. The write is retried.
     pub fn object_failed(&self, object: &Key, why: &impl ToString) {
         let (at, why) = (Timestamp::now(), why.to_string());
         self.change(|state| {
@@ -177,7 +177,7 @@ impl Report {
         self.watch(kind, None);
     }
 
-    /// Notes that changes of a kind are not seen, and why.
+    /// Records that the watch of a kind is broken, and why.
     pub fn watch_is_down(&self, kind: Kind, why: &impl ToString) {
         self.watch(kind, Some(why.to_string()));
     }
@@ -190,12 +190,12 @@ impl Report {
         });
     }
 
-    /// Whether the bridge follows both sides, and has looked at every object once.
+    /// Whether the bridge watches the API and the ledger, and has reconciled every object once.
     pub fn is_working(&self) -> bool {
         self.change(|state| state.phase == Phase::Working)
     }
 
-    /// Notes what the bridge does from now on, in all of its lanes.
+    /// Sets the phase of the bridge and of all its lanes.
     pub fn enter(&self, phase: Phase) {
         self.change(|state| {
             state.lanes.values_mut().for_each(|lane| lane.phase = phase.clone());
@@ -203,7 +203,7 @@ impl Report {
         });
     }
 
-    /// Notes the lanes of a leader session. All of them begin with their lists.
+    /// Registers the lanes of a leader session. All start in [`Phase::Listing`].
     pub fn begin_lanes(&self, lanes: impl IntoIterator<Item = Lane>) {
         let begun = LaneState { phase: Phase::Listing, ..LaneState::default() };
         self.change(|state| {
@@ -212,8 +212,7 @@ impl Report {
         });
     }
 
-    /// Notes what a lane does from now on. A lane's task may run a moment longer than its leader session. What it notes
-    /// then is dropped.
+    /// Sets the phase of a lane. A lane's task may briefly outlive its leader session; its calls are then ignored.
     pub fn enter_lane(&self, lane: Lane, phase: Phase) {
         self.change(|state| {
             let Some(lane) = state.lanes.get_mut(&lane) else { return };
@@ -222,7 +221,7 @@ impl Report {
         });
     }
 
-    /// Notes which objects of a lane may need a write, and which of them have a status that is held back.
+    /// Records a lane's pending writes, and the subset that the rate limit delays.
     pub fn behind(&self, lane: Lane, unwritten: Backlog, held_back: Backlog) {
         self.change(|state| {
             let Some(lane) = state.lanes.get_mut(&lane) else { return };
@@ -233,7 +232,7 @@ impl Report {
         });
     }
 
-    /// Notes that the API server is not what the mode needs, and why.
+    /// Records that the cluster does not meet the requirements of the mode, and why.
     pub fn unfit(&self, why: &impl ToString) {
         self.change(|state| {
             let since = if let Phase::Unfit { since, .. } = state.phase { since } else { Timestamp::now() };
@@ -241,7 +240,7 @@ impl Report {
         });
     }
 
-    /// Forgets everything about the leader session that has ended, except what outlives it.
+    /// Resets the state after a leader session, except for the last error and the skipped claims.
     pub fn end_session(&self) {
         self.change(|state| {
             let ended = std::mem::take(state);
@@ -250,7 +249,7 @@ impl Report {
         });
     }
 
-    /// Changes the state.
+    /// Runs a closure on the locked state.
     pub fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         change(&mut self.state.lock())
     }
@@ -261,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_has_the_time_of_its_last_turn_and_its_newest_error() {
+    fn a_watch_keeps_its_last_transition_time_and_latest_error() {
         let report = Report::default();
         let watch = || report.state().watches[&Kind::Pod].clone();
         report.watch_is_down(Kind::Pod, &"one");
@@ -278,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bridge_does_what_its_slowest_lane_does_and_is_as_far_behind() {
+    fn the_bridge_reports_the_phase_and_lag_of_its_slowest_lane() {
         let report = Report::default();
         report.begin_lanes(Lane::ALL);
         report.enter_lane(Lane::Placement, Phase::Working);
@@ -299,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_left_out_is_counted_and_the_first_are_listed() {
+    fn all_skipped_claims_are_counted_and_the_first_are_listed() {
         let mut passed_over = PassedOver::default();
         for number in 0..300_u64 {
             passed_over.add(Key::cluster(Kind::IpPool, "p".into()), format!("{number:03}{}", "\u{fc}".repeat(600)));

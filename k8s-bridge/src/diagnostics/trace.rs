@@ -8,21 +8,21 @@ use std::time::Duration;
 use holdfast_k8s_objects::key::Key;
 use parking_lot::Mutex;
 
-/// The most entries whose traces wait for one object, which may stay unwritten for long.
+/// The maximum number of pending traces per object. An object may stay unwritten for a long time.
 const WAITING_MAX: usize = 64;
 
-/// The traces of the requests that one entry of the log served.
+/// The traces of the requests that one Raft log entry served.
 pub trait Trace: Debug + Send + Sync {
-    /// Notes that a write has just ended which shows what the entry changed.
+    /// Records a completed API write that reflects the entry's change.
     fn status_written(&self, object: &Key, took: Duration);
 }
 
-/// The traces that wait for the next pass over each object.
+/// The traces that wait for each object's next reconcile pass.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingTraces(Mutex<BTreeMap<Key, Vec<Arc<dyn Trace>>>>);
 
 impl WaitingTraces {
-    /// Lets a trace wait for an object.
+    /// Queues a trace for an object's next reconcile pass.
     pub(crate) fn add(&self, object: Key, trace: Arc<dyn Trace>) {
         let mut all = self.0.lock();
         let waiting = all.entry(object).or_default();
@@ -31,7 +31,7 @@ impl WaitingTraces {
         }
     }
 
-    /// Adds those that wait for an object to the ones that earlier passes over it have left.
+    /// Moves an object's pending traces to `left`, which holds those left over from earlier passes.
     pub(crate) fn hand_over(&self, object: &Key, left: &mut Vec<Arc<dyn Trace>>) {
         left.extend(self.0.lock().remove(object).unwrap_or_default());
         left.truncate(WAITING_MAX);

@@ -9,13 +9,13 @@ pub fn steering(ledger: &Ledger, egress: &str) -> Steering {
     OpaqueFields::from_text(&ledger.tables().egress_rest(&egress.into())).steering
 }
 
-/// The rate of an Egress in bits a second, and its burst in bits. `None` if it has no limit, or a rate of 0.
+/// The rate of an Egress in bits per second, and its burst in bits. `None` if it has no limit, or a rate of 0.
 pub fn bandwidth(ledger: &Ledger, egress: &str) -> Option<(u64, u64)> {
     let limit = OpaqueFields::from_text(&ledger.tables().egress_rest(&egress.into())).bandwidth?;
     Some((quantity(&limit.rate).filter(|rate| *rate > 0)?, quantity(&limit.burst)?))
 }
 
-/// Reads a quantity of Kubernetes, such as `10M`, `1.5Gi` or `1e6`, as the nearest `u64`.
+/// Parses a Kubernetes quantity, such as `10M`, `1.5Gi` or `1e6`, to the nearest `u64`.
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates, as it should")]
 fn quantity(text: &str) -> Option<u64> {
     let number = text.trim_end_matches(char::is_alphabetic);

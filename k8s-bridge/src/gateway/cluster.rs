@@ -7,38 +7,38 @@ use holdfast_k8s_objects::Node;
 use holdfast_statemachine::{Name, address};
 use ipnet::IpNet;
 
-/// A kubelet reports a graceful shutdown only by these words in its condition `Ready` (`ShutdownStatus` in
+/// A kubelet reports a graceful shutdown only by this message in its `Ready` condition (`ShutdownStatus` in
 /// `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).
 const SHUTTING_DOWN: &str = "node is shutting down";
 
-/// What is the same for all Nodes.
+/// The cluster topology that is sent to every Node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// The Nodes by name.
     pub nodes: BTreeMap<Name, ClusterNode>,
-    /// The `podCIDRs` of all Nodes and the networks of Services, ascending.
+    /// The `podCIDRs` of all Nodes and the Service CIDRs, ascending.
     pub networks: Vec<IpNet>,
-    /// The networks of Services alone, ascending.
+    /// The Service CIDRs, ascending.
     pub services: Vec<IpNet>,
-    /// For each Egress with the annotation `holdfast.dev/static-node`, its value: the only Node that may host a static
-    /// Egress IP. A value that is no Node name is here too, so that no Node matches.
+    /// The value of `holdfast.dev/static-node` by Egress: the only Node that may host a static egress IP. Invalid Node
+    /// names are kept, so that no Node matches.
     pub static_nodes: BTreeMap<Name, Name>,
 }
 
 /// One Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNode {
-    /// Its addresses of the type `InternalIP`, and then those of the type `ExternalIP`.
+    /// Its `InternalIP` addresses, followed by its `ExternalIP` addresses.
     pub addresses: Vec<IpAddr>,
-    /// Whether it is cordoned, or its kubelet says that it shuts down.
+    /// Whether it is cordoned, or its kubelet reports a graceful shutdown.
     pub leaving: bool,
     /// Whether it is cordoned: `spec.unschedulable`.
     pub cordoned: bool,
-    /// The addresses that Calico takes for the Node's own, other than `addresses`.
+    /// The Node addresses that Calico has detected, other than `addresses`.
     pub calico_addresses: Vec<IpAddr>,
 }
 
-/// What a [`Cluster`] is made of. Most versions of a Node change nothing here.
+/// The inputs of a [`Cluster`]. Most Node updates change nothing here.
 #[derive(Debug, Default)]
 pub struct ClusterParts {
     nodes: BTreeMap<Name, (ClusterNode, Vec<IpNet>)>,
@@ -48,7 +48,7 @@ pub struct ClusterParts {
 }
 
 impl ClusterParts {
-    /// Notes a version of a Node.
+    /// Adds or updates a Node.
     pub fn put_node(&mut self, node: &Node) {
         let of_kind = |kind: &'static str| node.status.addresses.iter().filter(move |it| &*it.kind == kind);
         let listed = of_kind("InternalIP").chain(of_kind("ExternalIP"));
@@ -65,18 +65,18 @@ impl ClusterParts {
         self.nodes.insert(node.metadata.name.clone(), now);
     }
 
-    /// Notes that a Node is gone.
+    /// Removes a Node.
     pub fn delete_node(&mut self, name: &Name) {
         self.has_changed |= self.nodes.remove(name).is_some();
     }
 
-    /// Replaces the networks of Services.
+    /// Replaces the Service CIDRs.
     pub fn put_services(&mut self, networks: Vec<IpNet>) {
         self.has_changed |= self.services != networks;
         self.services = networks;
     }
 
-    /// Notes the value of an Egress's annotation `holdfast.dev/static-node`, or that there is none.
+    /// Sets or clears the value of an Egress's `holdfast.dev/static-node` annotation.
     pub fn put_static_node(&mut self, egress: &Name, node: Option<&Name>) {
         let before = match node {
             Some(node) => self.static_nodes.insert(egress.clone(), node.clone()),
@@ -90,7 +90,7 @@ impl ClusterParts {
         std::mem::take(&mut self.has_changed).then(|| self.whole())
     }
 
-    /// The cluster.
+    /// Builds the current [`Cluster`].
     pub fn whole(&self) -> Cluster {
         let of_pods = self.nodes.values().flat_map(|(_, networks)| networks);
         let networks: BTreeSet<IpNet> = of_pods.chain(&self.services).map(IpNet::trunc).collect();

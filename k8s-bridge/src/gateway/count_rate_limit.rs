@@ -6,20 +6,20 @@ use std::time::Duration;
 use holdfast_statemachine::Name;
 use tokio::time::Instant;
 
-/// The shortest time between two changes of one Egress's count. Only people read it.
+/// The minimum interval between two changes of one Egress's count. The count is only informational.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Passes an Egress's first change at once, and the last of those that follow when the interval ends.
+/// Admits an Egress's first change at once, and the latest of the following ones when the interval ends.
 #[derive(Debug, Default)]
 pub struct CountRateLimit {
-    /// The Egresses whose interval runs, each with the count that is held back.
+    /// The Egresses within their interval, each with its delayed count.
     held: HashMap<Name, Option<u32>>,
-    /// When those intervals end, the earliest first.
+    /// The ends of those intervals, earliest first.
     ends: VecDeque<(Instant, Name)>,
 }
 
 impl CountRateLimit {
-    /// Notes new counts. Returns those that may be written now.
+    /// Records new counts, and returns the ones that may be written now.
     pub fn pass(&mut self, counts: impl IntoIterator<Item = (Name, u32)>, now: Instant) -> BTreeMap<Name, u32> {
         let mut due = BTreeMap::new();
         let ended = self.ends.partition_point(|(end, _)| *end <= now);
@@ -40,7 +40,7 @@ impl CountRateLimit {
         due
     }
 
-    /// When [`CountRateLimit::pass`] has to be called again.
+    /// The time at which [`CountRateLimit::pass`] must be called again.
     pub fn next(&self) -> Option<Instant> {
         self.ends.front().map(|(end, _)| *end)
     }

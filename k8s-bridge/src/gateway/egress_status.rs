@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use super::view::GatewayView;
 use crate::watch::{Objects, WorkQueues};
 
-/// A finding for each Egress. It is `None` until this leader session knows.
+/// A value for each Egress. `None` until this leader session has computed them.
 type ByEgress<T> = Mutex<Option<BTreeMap<Name, T>>>;
 
-/// The findings of one leader session. An Egress is queued for a write whenever one of its own changes.
+/// The gateway's status inputs in one leader session. An Egress is queued for a write whenever its inputs change.
 pub struct Findings {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
@@ -26,12 +26,12 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Nothing is known yet.
+    /// Creates an empty set of status inputs.
     pub fn new(objects: Arc<Objects>, queues: Arc<WorkQueues>) -> Findings {
         Findings { objects, queues, realised: Mutex::default(), older: Mutex::default(), selected: Mutex::default() }
     }
 
-    /// What is realised of an Egress. `None` until the gateway has published.
+    /// The data plane state of an Egress's IPs. `None` until the gateway has published.
     pub fn realised(&self, egress: &Name) -> Option<Realisations> {
         find(&self.realised, egress)
     }
@@ -41,12 +41,12 @@ impl Findings {
         find(&self.older, egress)
     }
 
-    /// How many Pods an Egress applies to. `None` until the Pods are listed.
+    /// The number of Pods that an Egress applies to. `None` until the Pods are listed.
     pub fn selected(&self, egress: &Name) -> Option<u32> {
         find(&self.selected, egress)
     }
 
-    /// Changes the numbers of Pods of some Egresses. After the first call, any other Egress has none.
+    /// Updates the Pod counts of some Egresses. After the first call, every other Egress counts 0.
     pub fn put_selected(&self, counts: BTreeMap<Name, u32>) {
         let mut selected = self.selected.lock();
         let mut changed = if selected.is_none() { self.objects.cache.keys(Kind::Egress) } else { Vec::new() };
@@ -67,7 +67,7 @@ impl Findings {
         self.replace(&self.older, overlaps);
     }
 
-    /// Takes over what the gateway publishes in this term, until the future is dropped.
+    /// Copies the state that the gateway publishes in this term, until the future is dropped.
     pub async fn follow(self: Arc<Self>, view: Arc<GatewayView>, term: u64) {
         let mut published = view.published();
         published.mark_changed();

@@ -6,7 +6,7 @@ use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 use tokio::sync::{mpsc, oneshot};
 
-/// This replica has no list of Pods: it does not lead, or the API server has not answered yet.
+/// This replica has not listed the Pods: it is not the leader, or the API server has not responded yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the leader has not listed the Pods yet")]
 pub struct NotListed;
@@ -19,13 +19,13 @@ pub struct ExplainRequest {
     pub reply: oneshot::Sender<Option<PodSelection>>,
 }
 
-/// What the tracker of the current leader session shares. It is emptied when that session ends.
+/// The query state that the current leader session's tracker shares. It is cleared when that session ends.
 #[derive(Debug, Default)]
 pub struct PodQueries {
     /// The UIDs of the hostNetwork Pods without a `deletionTimestamp`.
     pub on_host: HashSet<Name>,
     /// The number of Pods of each Egress.
     pub selected: BTreeMap<Name, u32>,
-    /// Where requests go, once the Pods are listed.
+    /// The channel for explain requests, once the Pods are listed.
     pub explainer: Option<mpsc::Sender<ExplainRequest>>,
 }

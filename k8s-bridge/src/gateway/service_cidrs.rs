@@ -10,10 +10,9 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use tracing::{debug, warn};
 
-/// The time between two lists.
 const PERIOD: Duration = Duration::from_mins(1);
 
-/// The result of one list after another, of which the first is made at once. A list that fails gives `None`.
+/// Lists the Service CIDRs at once, and then periodically. A failed list yields `None`.
 pub fn service_cidrs(client: Client) -> impl Stream<Item = Option<Vec<IpNet>>> + Send {
     stream::unfold((client, Duration::ZERO), |(client, pause)| async move {
         tokio::time::sleep(pause).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use holdfast_statemachine::Name;
 
-/// What a Node's speaker is to do.
+/// The configuration of a Node's BGP speaker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpeakerConfig {
     /// No BGPPolicy advertises egress IPs from the Node.

@@ -63,7 +63,7 @@ impl Fixture {
         self.sightings.send(sighting).expect("the tracker runs");
     }
 
-    /// An informer shows an object. Returns what it asks of the ledger.
+    /// Sends an informer event for an object. Returns the object's ledger actions.
     fn show<T: Watchable>(&self, object: Value) -> Vec<Action> {
         let object: Watched<T> = serde_json::from_value(object).expect("is an object");
         let asked = object.live.asked();
@@ -75,7 +75,7 @@ impl Fixture {
         timeout(Duration::from_secs(1), self.updates.recv()).await.ok().flatten()
     }
 
-    /// What the updates say about Pods until the tracker rests.
+    /// The Pod changes in all updates until the tracker is idle.
     async fn told(&mut self) -> String {
         let mut told = Vec::new();
         while let Some(update) = self.next().await {
@@ -89,7 +89,7 @@ impl Fixture {
         told.join(", ")
     }
 
-    /// Explains a Pod of the Namespace `db`, once the tracker rests.
+    /// Explains a Pod of the Namespace `db`, once the tracker is idle.
     async fn why(&mut self, name: &str) -> String {
         self.told().await;
         self.view.explain_pod("db", name).await.expect("Pods are listed").expect("it is there").why
@@ -117,7 +117,7 @@ fn egress(applied_to: &Value) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_subscription_and_each_session_begins_with_the_whole() {
+async fn each_subscription_and_each_session_begins_with_a_snapshot() {
     let mut fixture = Fixture::new();
     let [mut mirror, mut of_host, mut finished] =
         [("a", "10.0.0.2"), ("b", "10.0.0.3"), ("c", "10.0.0.4")].map(|(uid, address)| pod(uid, &[address]));
@@ -143,7 +143,7 @@ async fn each_subscription_and_each_session_begins_with_the_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_is_selected_while_the_api_server_or_the_ledger_says_so() {
+async fn a_pod_is_selected_by_the_live_or_the_accepted_egress() {
     let mut fixture = Fixture::new();
     fixture.show::<Pods>(pod("a", &["10.0.0.2"]));
     fixture.send(WatchEvent::Listed(Kind::Pod));
@@ -170,7 +170,7 @@ async fn a_pod_is_selected_while_the_api_server_or_the_ledger_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attached_address_is_named_from_when_its_pod_is_seen_until_it_is_detached() {
+async fn an_attached_address_is_published_from_its_pods_first_event_until_detach() {
     let mut fixture = Fixture::new();
     let spec = json!({
         "ipRanges": [{"start": "10.0.0.2", "end": "10.0.0.9"}],
@@ -270,7 +270,7 @@ async fn a_node_awaits_a_selected_pod_until_it_has_an_address_or_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_static_node_of_an_egress_is_sent_even_if_it_is_no_name() {
+async fn the_static_node_of_an_egress_is_sent_even_if_it_is_invalid() {
     let mut fixture = Fixture::new();
     fixture.send(WatchEvent::Listed(Kind::Pod));
     assert_eq!(fixture.told().await, "whole");
@@ -389,7 +389,7 @@ fn annotated(name: &str, annotations: &Value) -> Value {
     it
 }
 
-/// The last that the updates say about a Pod's Egresses, until the tracker rests.
+/// A Pod's Egresses in the last update before the tracker is idle.
 async fn egresses(fixture: &mut Fixture) -> String {
     let mut last = "unchanged".to_owned();
     while let Some(update) = fixture.next().await {

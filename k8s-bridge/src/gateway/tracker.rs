@@ -29,9 +29,9 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::WatchEvent;
 
-/// The most sightings, or changes of the ledger, that are read at once. It is a page of a list.
+/// The maximum number of watch events or ledger changes per batch: one page of a list.
 const BATCH: usize = 500;
-/// The most requests to explain a Pod that are queued. People make them, and further callers wait.
+/// The maximum number of queued explain requests. They are interactive, and further callers wait.
 const REQUESTS_MAX: usize = 16;
 
 /// Keeps the gateway's view up to date during one leader session.
@@ -42,22 +42,22 @@ pub struct Tracker<L> {
     findings: Arc<Findings>,
     selection: Selection,
     cluster: ClusterParts,
-    /// What Egresses select as the API server has them, whether or not the ledger has accepted that, and whether
-    /// all their annotations can be read.
+    /// The rule of each Egress as the API server has it, accepted by the ledger or not, and whether all of its
+    /// annotations are valid.
     written: HashMap<Name, (Rule, bool)>,
     /// The Egresses that the API server has without a valid selector.
     selectorless: BTreeSet<Name>,
-    /// The Node of each unfinished hostNetwork Pod.
+    /// The Node of each non-terminated hostNetwork Pod.
     host_pods: HashMap<Key, Name>,
     rate_limit: CountRateLimit,
     /// The kinds whose first list is not complete.
     unlisted: BTreeSet<Kind>,
-    /// Who else gets the events of Nodes.
+    /// The subscriber to which Node events are forwarded.
     node_events: Option<mpsc::UnboundedSender<WatchEvent>>,
 }
 
 impl<L: Ledger> Tracker<L> {
-    /// A tracker that sends for as long as `source` lasts.
+    /// Creates a tracker that sends updates until `source` is dropped.
     pub fn new(ledger: TermLedger<L>, source: &Source, findings: Arc<Findings>) -> Tracker<L> {
         Tracker {
             ledger,
@@ -75,18 +75,18 @@ impl<L: Ledger> Tracker<L> {
         }
     }
 
-    /// Passes on the watch events of Nodes, so that they are watched only once.
+    /// Returns a channel with the Node watch events, so that Nodes are watched only once.
     pub fn share_nodes(&mut self) -> mpsc::UnboundedReceiver<WatchEvent> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.node_events = Some(sender);
         receiver
     }
 
-    /// Works until the future is dropped, or the informers have ended.
+    /// Runs until the future is dropped or the informers end.
     pub async fn run(mut self, client: Client, mut sightings: mpsc::UnboundedReceiver<WatchEvent>) {
         let (mut revision, mut subscribed) = (self.ledger.revision(), self.view.subscribed());
         let mut services = service_cidrs(client).boxed();
-        // Without waiting for the first attempt, each new leader would take the Services' networks away for a moment.
+        // Without waiting for the first attempt, each new leader would briefly withdraw the Service CIDRs.
         let (mut services_were_tried, mut has_sent) = (false, false);
         let (explainer, mut requests) = mpsc::channel(REQUESTS_MAX);
         let began = self.read_ledger().await;
@@ -130,7 +130,7 @@ impl<L: Ledger> Tracker<L> {
         }
     }
 
-    /// The Pod of an attachment that is newer than the session may just not have been seen yet.
+    /// Skips attachments that are newer than the session, because the watch may not have reported their Pods yet.
     fn find_orphans(&mut self, began: Revision) {
         let node_of = |address| {
             self.ledger.read(|ledger| {
@@ -141,7 +141,7 @@ impl<L: Ledger> Tracker<L> {
         self.selection.find_orphans(node_of);
     }
 
-    /// Passes on the numbers of selected Pods: to queries at once, and to the status of Egresses with a rate limit.
+    /// Publishes the counts of selected Pods: to queries at once, and to the status of Egresses with a rate limit.
     fn share(&mut self, explainer: &mpsc::Sender<ExplainRequest>) {
         let counts = self.selection.take_selected();
         self.view.share(self.source, |queries| {
@@ -198,7 +198,7 @@ impl<L: Ledger> Tracker<L> {
         revision
     }
 
-    /// Reads what has changed after a revision, at least up to `now`. Returns how far that went.
+    /// Reads the ledger's changes after a revision, at least up to `now`. Returns the last revision read.
     async fn read_changes(&mut self, mut after: Revision, now: Revision) -> Revision {
         while after < now {
             let Ok(changes) = self.ledger.changes(after, BATCH) else { return self.read_ledger().await };
@@ -226,8 +226,8 @@ impl<L: Ledger> Tracker<L> {
         self.selection.put_attachment(address, uid);
     }
 
-    /// What is written counts beside what the ledger has. Otherwise Pods would send from their Node's address while the
-    /// ledger is behind, or refuses their Egress.
+    /// Applies the API server's version of an Egress as well as the ledger's. Otherwise Pods would send from their
+    /// Node's address while the ledger lags or rejects their Egress.
     fn read_egress(&mut self, name: &Name) {
         let row = self.ledger.read(|ledger| {
             let tables = ledger.tables();
@@ -290,7 +290,7 @@ impl<L: Ledger> Tracker<L> {
         self.read_egress(name);
     }
 
-    /// Notes a version of a hostNetwork Pod, or that any Pod is gone.
+    /// Handles an update of a hostNetwork Pod, or the deletion of any Pod.
     fn note_host_pod(&mut self, key: Key, uid: &Name, pod: Option<&Pod>) {
         match pod.filter(|pod| !translate::pod_is_gone(pod)).and_then(|pod| pod.spec.node_name.clone()) {
             Some(node) => self.host_pods.insert(key, node),
@@ -331,7 +331,7 @@ fn created_at(metadata: &ObjectMeta) -> i64 {
     metadata.creation_timestamp.map_or(0, jiff::Timestamp::as_second)
 }
 
-/// A rule that is not accepted yet. `None` if the Egress selects nothing.
+/// Builds a rule that is not accepted yet. `None` if the Egress selects nothing.
 fn rule(created: CreationKey, applied_to: &AppliedTo, steering: Steering) -> Option<Rule> {
     let (namespaces, pods) = translate::egress_selectors(&created.name, applied_to)?;
     Some(Rule { created, is_accepted: false, namespaces, pods, steering: steering.into() })

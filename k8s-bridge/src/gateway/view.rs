@@ -14,17 +14,17 @@ use super::cluster::Cluster;
 use super::pod_queries::{ExplainRequest, NotListed, PodQueries};
 use super::speaker_config::SpeakerConfig;
 
-/// What has changed since the update before.
+/// The changes since the previous update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
-    /// Whether this replaces all earlier updates.
+    /// Whether this is a snapshot, which replaces all earlier updates.
     pub whole: bool,
     /// Addresses of Pods, selected or not. An address with `None` is no longer known to be a Pod's.
     pub pods: Vec<(IpAddr, Option<PodAddress>)>,
-    /// The cluster, if it has changed or the update is whole.
+    /// The cluster, if it has changed or the update is a snapshot.
     pub cluster: Option<Cluster>,
-    /// Whether a Node awaits a Pod: one that an Egress selects, is neither finished nor being deleted, and has no address
-    /// or no sandbox. It lists the Nodes for which that has changed, or in a whole update all for which it is true.
+    /// Whether each Node awaits a Pod: one that an Egress selects, is neither terminated nor being deleted, and has no
+    /// address or no sandbox. Lists the Nodes for which that has changed, or in a snapshot all for which it is true.
     pub awaited: Vec<(Name, bool)>,
 }
 
@@ -40,10 +40,10 @@ pub enum Notice {
 }
 
 pub(super) type BgpConflicts = BTreeMap<Name, BTreeSet<Name>>;
-/// The most warnings that wait to become Events.
+/// The maximum number of warnings that are queued for Events.
 const WARNINGS_MAX: usize = 64;
 
-/// The latest term in which the gateway has published, and what was realised of each Egress then.
+/// The latest term in which the gateway has published, and the data plane state of each Egress in that term.
 pub(super) type Published = Option<(u64, BTreeMap<Name, Realisations>)>;
 
 /// The gateway's view of the Kubernetes API. A replica has one for all its terms.
@@ -60,11 +60,11 @@ struct Subscription {
     updates: Option<mpsc::UnboundedSender<Update>>,
     /// The number of the only [`Source`] that may send.
     source: u64,
-    /// Whether this subscriber has had a whole update from that source.
+    /// Whether this subscriber has received a snapshot from that source.
     has_whole: bool,
-    /// What that source shares, whether or not there is a subscriber.
+    /// The source's query state, kept with or without a subscriber.
     queries: PodQueries,
-    /// The BGP configuration that this source has for each Node, and the Nodes for which it is new.
+    /// The source's BGP configuration for each Node, and the Nodes for which it has changed.
     speakers: BTreeMap<Name, SpeakerConfig>,
     changed_speakers: BTreeSet<Name>,
     exclusion_reasons: BTreeMap<Name, String>,
@@ -72,8 +72,8 @@ struct Subscription {
 }
 
 impl GatewayView {
-    /// Ends the previous subscription, and begins another. The first update comes once this leader has listed all that
-    /// it needs. It is whole, and so is the first of each later leader session. A session that has ended sends nothing.
+    /// Starts a subscription, and ends the previous one. The first update comes once this leader has listed all that it
+    /// needs. It is a snapshot, as is the first of each later leader session. A session that has ended sends nothing.
     pub fn subscribe(&self) -> mpsc::UnboundedReceiver<Update> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut subscription = self.subscription.lock();
@@ -83,8 +83,8 @@ impl GatewayView {
         receiver
     }
 
-    /// Says what is realised of every address of every Egress. The bridge leaves the status of Egresses as it is until
-    /// the first call for its term, so that a change of the leader does not show there.
+    /// Publishes the data plane state of every egress IP. The bridge leaves the status of Egresses unchanged until the
+    /// first call for its term, so that a leader change does not show there.
     pub fn publish(&self, term: u64, realised: BTreeMap<(Name, IpAddr), Realisation>) {
         let mut by_egress = BTreeMap::<Name, Realisations>::new();
         for ((egress, address), realisation) in realised {
@@ -110,12 +110,12 @@ impl GatewayView {
         }
     }
 
-    /// Why a Node was last excluded from a pool.
+    /// The reason for a Node's last exclusion from a pool.
     pub(crate) fn exclusion_reason(&self, node: &Name) -> Option<String> {
         self.subscription.lock().exclusion_reasons.get(node).cloned()
     }
 
-    /// Receives the warnings about Nodes, in the place of an earlier receiver.
+    /// Subscribes to the warnings about Nodes, and ends the previous subscription.
     pub(crate) fn subscribe_to_warnings(&self) -> mpsc::Receiver<(Name, String)> {
         let (sender, receiver) = mpsc::channel(WARNINGS_MAX);
         self.subscription.lock().warnings = Some(sender);
@@ -128,13 +128,12 @@ impl GatewayView {
         self.subscription.lock().queries.on_host.contains(pod_uid)
     }
 
-    /// For every Egress, how many unfinished Pods it applies to. It is empty until this leader
-    /// has listed the Pods.
+    /// The number of non-terminated Pods of every Egress. It is empty until this leader has listed the Pods.
     pub fn selected_pods(&self) -> BTreeMap<Name, u32> {
         self.subscription.lock().queries.selected.clone()
     }
 
-    /// Which Egress selects a Pod, and why. `None` if no such Pod is scheduled and unfinished.
+    /// Explains which Egress selects a Pod. `None` if the Pod is missing, unscheduled or terminated.
     pub async fn explain_pod(&self, namespace: &str, name: &str) -> Result<Option<PodSelection>, NotListed> {
         let explainer = self.subscription.lock().queries.explainer.clone().ok_or(NotListed)?;
         let (reply, answer) = oneshot::channel();
@@ -144,7 +143,7 @@ impl GatewayView {
         answer.await.map_err(|_| NotListed)
     }
 
-    /// What a Node's BGP speaker is to do. `None` while this leader does not know.
+    /// The configuration of a Node's BGP speaker. `None` until this leader has computed it.
     pub fn speaker(&self, node: &str) -> Option<SpeakerConfig> {
         self.subscription.lock().speakers.get(node).cloned()
     }
@@ -169,7 +168,7 @@ impl GatewayView {
         }
     }
 
-    /// Changes what queries find, unless the source has ended.
+    /// Updates the query state, unless the source has ended.
     pub(super) fn share(&self, source: u64, change: impl FnOnce(&mut PodQueries)) {
         let mut subscription = self.subscription.lock();
         if subscription.source == source {
@@ -177,17 +176,17 @@ impl GatewayView {
         }
     }
 
-    /// Follows what is published.
+    /// Watches the state that the gateway publishes.
     pub(super) fn published(&self) -> watch::Receiver<Published> {
         self.published.subscribe()
     }
 
-    /// Signals each new subscriber.
+    /// Watches for new subscribers.
     pub(super) fn subscribed(&self) -> watch::Receiver<()> {
         self.subscribed.subscribe()
     }
 
-    /// Sends a change, or the whole to a subscriber that has not had it from this source.
+    /// Sends a delta, or a snapshot if the subscriber has not had one from this source.
     pub(super) fn send(&self, source: u64, change: Update, whole: impl FnOnce() -> Update) {
         let mut subscription = self.subscription.lock();
         let Some(updates) = subscription.updates.as_ref().filter(|_| subscription.source == source) else { return };
@@ -200,16 +199,16 @@ impl GatewayView {
     }
 }
 
-/// The right of a leader session to send updates. Dropping it ends that at once, whereas the session's tasks may run on
-/// until they next wait. There is one at a time.
+/// A leader session's permit to send updates. Dropping it revokes the permit at once, whereas the session's tasks may
+/// run on until their next await. Only one exists at a time.
 pub struct Source {
-    /// Where the updates go.
+    /// The view that receives the updates.
     pub view: Arc<GatewayView>,
     pub(super) number: u64,
 }
 
 impl Source {
-    /// That of a leader session which begins.
+    /// Creates the permit of a new leader session.
     pub fn new(view: Arc<GatewayView>) -> Source {
         let number = view.subscription.lock().source;
         Source { view, number }

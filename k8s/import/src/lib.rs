@@ -34,7 +34,7 @@ use holdfast_k8s_status::{ListedAddress, left_out, listed_items};
 
 /// How long the controller may take to record the holders. Status writes of a large pool are rate limited.
 const PATIENCE: Duration = Duration::from_mins(2);
-/// The pause between two looks at the pools.
+/// The interval between two checks of the pools.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads the cluster and plans the import.
@@ -53,8 +53,8 @@ async fn list_objects(client: &Client, request: &Request) -> Result<Vec<Object>,
     Ok(objects)
 }
 
-/// Creates the pools, waits until every Pod shows its IP and they have recorded it, and only then lets Pods draw from
-/// them. Returns the plan as it was carried out.
+/// Creates the pools, waits until every Pod reports its IP and the pools have recorded it, and only then lets Pods
+/// allocate from them. Returns the plan as it was executed.
 pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<Plan, String> {
     for pool in &first.pools {
         let (api, patch) = (Watched::<IpPools>::api(client.clone()), Patch::Apply(pool));
@@ -85,7 +85,7 @@ pub async fn apply(client: &Client, request: &Request, first: &Plan) -> Result<P
     }
 }
 
-/// What the status of the pools still lacks.
+/// Describes the first holder that the pools' status lacks, if any.
 async fn unrecorded(client: &Client, plan: &Plan) -> Result<Option<String>, FailedRequest> {
     let todo = "check with `holdfast status` that the controller runs in mode standalone at cluster version 2";
     for name in plan.pools.iter().map(name_of) {

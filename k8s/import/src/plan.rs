@@ -18,14 +18,14 @@ use super::ranges::Subnet;
 const FLAT_FILE_WARNING: &str = "whereabouts also takes keys from /etc/cni/net.d/whereabouts.d/whereabouts.conf on the \
     Nodes: if that file has exclude, routes, gateway or dns, pass a copy with --flat-file";
 
-/// What is to be imported.
+/// The parameters of an import.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// The namespace and the name of a `NetworkAttachmentDefinition`. `None` for the default network.
     pub network: Option<(Name, Name)>,
     /// The ranges of the default network, as whereabouts writes them.
     pub ranges: Vec<String>,
-    /// Gateways for subnets that name none.
+    /// Gateways for the subnets that specify none.
     pub gateways: Vec<IpAddr>,
     /// The name of the first pool.
     pub pool: Name,
@@ -58,18 +58,18 @@ pub struct Plan {
     pub pools: Vec<Value>,
     /// The networks or Namespaces to change once the pools have recorded the holders, as merge patches.
     pub patches: Vec<Value>,
-    /// By address.
+    /// The addresses that running Pods keep, ascending.
     pub holders: Vec<Holder>,
-    /// What must be resolved first.
+    /// The conflicts that block the import.
     pub conflicts: Vec<String>,
-    /// The Pods that are being set up, and may be getting an IP that they do not show yet.
+    /// The starting Pods, which may have been given an IP that they do not report yet.
     pub starting: Vec<String>,
-    /// What the plan could not check.
+    /// Warnings about anything that the plan could not check.
     pub warnings: Vec<String>,
 }
 
 impl Plan {
-    /// The plan for a cluster with these networks, pools, Namespaces and Pods.
+    /// Plans the import for a cluster with these networks, pools, Namespaces and Pods.
     pub fn of(request: &Request, objects: &[Object]) -> Result<Plan, String> {
         let networks = objects.iter().filter_map(|it| if let Object::Network(it) = it { Some(&**it) } else { None });
         let named = request.network.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
@@ -95,7 +95,7 @@ impl Plan {
         let pools = named_pools(&request.pool, previous.subnets.clone());
         plan.add_pools(&pools, objects);
         let mut switched = BTreeSet::new();
-        // The named one goes last, so that an import which was interrupted can be repeated.
+        // The requested network goes last, so that an interrupted import can be repeated.
         let (last, others): (Vec<&Network>, Vec<&Network>) = networks.partition(|it| Some(name_of(it)) == named);
         for network in others.into_iter().chain(last) {
             let has_same_file = plugin_of(network).unwrap_or_default()["ipam"]["configuration_path"] == flat_path;
@@ -333,7 +333,6 @@ enum InvalidPool {
     Rejected(Rejection),
 }
 
-/// The addresses that a pool gives.
 fn usable(pool: &Object) -> Result<Vec<Range>, InvalidPool> {
     if let Some(problem) = translate::check_range_count(pool) {
         return Err(InvalidPool::Field(problem));

@@ -33,21 +33,21 @@ pub enum IpamError {
     UnusedGateway(IpAddr),
 }
 
-/// What a network gives its Pods today.
+/// A network's current IPAM configuration.
 #[derive(Debug, Default)]
 pub struct PreviousIpam {
-    /// In the order in which they are used.
+    /// The subnets, in allocation order.
     pub subnets: Vec<Subnet>,
     /// whereabouts allocates the same range independently under each `network_name`.
     pub network_name: Value,
-    /// What a new Pod would not get as an old one did.
+    /// The settings for which `holdfast-ipam` would give a new Pod a different result.
     pub conflicts: Vec<String>,
-    /// The keys that `holdfast-ipam` has too.
+    /// The keys that `holdfast-ipam` also supports.
     kept: Map<String, Value>,
 }
 
 impl PreviousIpam {
-    /// Reads the `ipam` of a plugin. `gateways` are for the subnets that name none.
+    /// Reads the `ipam` of a plugin. `gateways` are for the subnets that specify none.
     pub fn read(
         plugin: &Value,
         gateways: &[IpAddr],
@@ -76,7 +76,7 @@ impl PreviousIpam {
         Ok(ipam)
     }
 
-    /// The section that takes its place.
+    /// Builds the `ipam` section for `holdfast-ipam` that replaces this one.
     pub fn build_section(&self, pools: &[&Name]) -> Value {
         let mut section = json!({"type": Ipam::TYPE, "pools": pools});
         self.kept.iter().for_each(|(key, value)| section[key] = value.clone());
@@ -175,7 +175,7 @@ impl PreviousIpam {
         self.conflicts.extend(section.into_unread_fields().into_iter().map(describe));
     }
 
-    /// Asks the plugin's own code what it would return.
+    /// Compares the result with the one that the code of `holdfast-ipam` would return.
     fn check_result(&mut self, plugin: &Value) {
         let ipam = match Ipam::read(&self.build_section(&[])) {
             Ok(ipam) => ipam,

@@ -64,7 +64,7 @@ impl Section {
         items.map(|(at, item)| Section::new(format!("{}[{at}]", self.field_path(key)), item)).collect()
     }
 
-    /// Takes a text, and parses it.
+    /// Removes a key, and parses its string value.
     pub fn take_parsed<T>(
         &mut self,
         key: &str,
@@ -81,7 +81,7 @@ impl Section {
         self.take_parsed(key, "an IP address", |text| address::parse(&strip_leading_zeros(text)).ok())
     }
 
-    /// Takes these keys, and returns them in this spelling.
+    /// Removes these keys, and returns their values under the given spelling.
     pub fn take_object(&mut self, keys: &[&str]) -> Map<String, Value> {
         keys.iter().map(|key| ((*key).to_owned(), self.take(key))).filter(|(_, value)| !value.is_null()).collect()
     }

@@ -5,10 +5,10 @@
 
 use serde_json::Value;
 
-/// The most memory that an input may take once it is parsed, in bytes. Ordinary objects reach
-/// [`FILE_MAX`](super::FILE_MAX) first, and the process stays below 1 GiB.
+/// The memory limit for a parsed input, in bytes. Ordinary objects reach [`FILE_MAX`](super::FILE_MAX) first, and the
+/// process stays below 1 GiB.
 pub const PARSED_MAX: usize = 512 << 20;
-/// How deep lists and objects may nest. The parsers, and all that walks a value, recurse.
+/// The maximum nesting depth of lists and objects. The parsers, and all code that walks a value, recurse.
 pub(super) const NESTING_MAX: usize = 100;
 
 /// A value or a key, in a container that may be half empty.
@@ -17,23 +17,22 @@ const VALUE: usize = 80;
 const MAP: usize = 640;
 /// An object that is kept, with its place and its command.
 pub(super) const OBJECT: usize = 2_048;
-/// How much more a text costs if it is repeated. No file's size bounds it, and it may be copied and escaped later.
+/// The cost factor for text that an alias repeats. No file size bounds it, and it may be copied and escaped later.
 const REPEATED: usize = 8;
 
-/// Why a document has no value.
+/// An error in parsing a document.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Unread {
-    /// The budget is spent.
     Spent,
-    /// It is not valid; the text says where.
+    /// The document is invalid. The message has the position.
     Invalid(String),
 }
 
-/// What is spent.
+/// The memory that has been charged so far, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     spent: usize,
-    /// The part of it that goes with the present document.
+    /// The part of `used` that is refunded when the current document is dropped.
     maps: usize,
 }
 
@@ -47,18 +46,18 @@ impl Budget {
         if self.is_spent() { Err(Unread::Spent) } else { Ok(()) }
     }
 
-    /// Pays for a scalar, a key or an empty container.
+    /// Charges for a scalar, a key or an empty container.
     pub(super) fn value(&mut self, text: usize) -> Result<(), Unread> {
         self.spend(VALUE + text)
     }
 
-    /// Pays for the first field of a map.
+    /// Charges for the first field of a map.
     pub(super) fn map(&mut self) -> Result<(), Unread> {
         self.maps += MAP;
         self.spend(MAP)
     }
 
-    /// Copies a value to a place at this depth, if the budget allows that.
+    /// Clones a value for use at this nesting depth, if the budget allows that.
     pub(super) fn copy(&mut self, value: &Value, depth: usize) -> Result<Value, Unread> {
         self.pay_for_copy(value, depth).map(|()| value.clone())
     }
@@ -81,7 +80,7 @@ impl Budget {
         }
     }
 
-    /// The document is dropped.
+    /// Refunds the maps of a document that is dropped.
     pub(super) fn end_document(&mut self) {
         if !self.is_spent() {
             self.spent -= std::mem::take(&mut self.maps);

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 /// The older version of IPPools, which Antrea still serves.
 pub(super) const V1ALPHA2: &str = "crd.antrea.io/v1alpha2";
 
-/// A label or an annotation without a value has the empty one.
+/// Replaces null values of labels and annotations with the empty string.
 pub(super) fn fill_empty_labels(object: &mut Value) {
     for metadata in ["/metadata", "/spec/template/metadata"] {
         for field in ["labels", "annotations"] {

@@ -2,18 +2,17 @@
 
 use serde_json::Value;
 
-/// What both parsers make.
+/// The output of the YAML and JSON parsers.
 #[derive(Debug)]
 pub(super) struct Document {
     pub value: Value,
-    /// Where it begins, from 1; 0 in JSON.
+    /// The 1-based line on which it begins; 0 in JSON.
     pub line: u64,
-    /// A message for each key that was given again. The last value counts.
+    /// A message for each duplicate key. The last value wins.
     pub duplicates: Vec<String>,
 }
 
 impl Document {
-    /// The beginning of such a message.
     pub(super) fn duplicate(key: &str) -> String {
         format!("duplicate key {:?}", &key[..key.floor_char_boundary(200)])
     }

@@ -16,11 +16,11 @@ pub(super) struct Documents<'a> {
     /// The file's name ends in `.json`.
     is_named_json: bool,
     json: serde_json::StreamDeserializer<'a, serde_json::de::StrRead<'a>, IgnoredAny>,
-    /// How many JSON values were read, and where the last one ends.
+    /// The number of JSON values read, and the offset at which the last one ends.
     values: usize,
     end: usize,
     yaml: Option<Yaml<'a>>,
-    /// Why the text is not JSON, if it was meant to be.
+    /// The JSON parse error, if the file is named `.json`.
     not_json: Option<String>,
 }
 
@@ -36,7 +36,7 @@ impl<'a> Documents<'a> {
         self.yaml.as_ref().filter(|_| self.not_json.is_none()).map_or(0, Yaml::line)
     }
 
-    /// The next document that is not empty. None can follow an error.
+    /// Parses the next non-empty document. Must not be called after an error.
     pub(super) fn read(&mut self, budget: &mut Budget) -> Result<Option<Document>, Unread> {
         if let Some(yaml) = &mut self.yaml {
             return yaml.document(budget).map_err(|unread| match (unread, &self.not_json) {

@@ -2,7 +2,7 @@
 
 const BOM: char = '\u{feff}';
 
-/// The text, or what to do about a file that has none.
+/// Decodes a file. The error is a remedy for the user.
 pub(super) fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
     let mut text = match bytes[..] {
         [0xff, 0xfe, ..] => utf16(&bytes, u16::from_le_bytes),

@@ -7,20 +7,17 @@ use std::sync::Arc;
 
 use holdfast_k8s_objects::problem::Problem;
 
-/// The most that all files together may hold, in bytes: some 50,000 objects.
+/// The maximum total size of all files, in bytes: about 50,000 objects.
 pub const FILE_MAX: u64 = 64 * 1024 * 1024;
-/// The most files that are read at once, so that a directory that is named by mistake is refused early.
+/// The maximum number of files in one input, so that a directory given by mistake is rejected early.
 const FILES_MAX: usize = 10_000;
-/// How deep directories are followed, so that a symbolic link to its own parent is not followed for ever.
+/// The maximum directory depth, which ends a loop of symbolic links.
 const DEPTH_MAX: usize = 16;
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// One input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Input {
-    /// Standard input.
     Stdin,
-    /// A file.
     File(PathBuf),
 }
 
@@ -32,7 +29,7 @@ impl Input {
         }
     }
 
-    /// All of it, if that is at most the bytes `left` of [`FILE_MAX`].
+    /// Reads the whole input, if it fits into the bytes that are `left` of [`FILE_MAX`].
     pub(super) fn load(&self, stdin: &mut dyn Read, left: &mut u64) -> Result<Vec<u8>, Problem> {
         let mut bytes = Vec::new();
         let read = match self {
@@ -46,7 +43,7 @@ impl Input {
     }
 }
 
-/// The inputs that these paths name, in order, and what is wrong with the rest.
+/// Returns the inputs that these paths name, in order, and the errors for the rest.
 pub(super) fn find(paths: &[PathBuf]) -> (Vec<Input>, Vec<Problem>) {
     let mut found = Vec::new();
     let mut problems = Vec::new();
@@ -76,7 +73,7 @@ fn directory(path: &Path, depth: usize, found: &mut Vec<Input>, problems: &mut V
     };
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
-        // Symbolic links may lead to the same bound in countless ways.
+        // Stop at the first limit: symbolic links may reach it by countless paths.
         if matches!(problems.last(), Some(Problem::TooMany { .. })) {
             return;
         }

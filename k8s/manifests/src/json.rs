@@ -9,7 +9,7 @@ use super::budget::{Budget, Unread};
 use super::document::Document;
 use super::scalar;
 
-/// The value of a text that has one. `serde_json` bounds its depth.
+/// Parses a text that holds one JSON value. `serde_json` limits its depth.
 pub(super) fn document(text: &str, budget: &mut Budget) -> Result<Document, Unread> {
     let mut builder = Builder { budget, duplicates: Vec::new() };
     match (&mut builder).deserialize(&mut serde_json::Deserializer::from_str(text)) {

@@ -46,23 +46,23 @@ use schemas::Schemas;
 pub use budget::PARSED_MAX;
 pub use files::FILE_MAX;
 
-/// Reading stops after so many errors.
+/// The number of errors after which reading stops.
 const PROBLEMS_MAX: usize = 100;
 
-/// What becomes of an unknown field, a duplicate key, and a value of another type in a field that is not used.
+/// The handling of unknown fields, duplicate keys, and wrongly typed values in unused fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strictness {
-    /// It is refused.
+    /// Rejects them.
     #[default]
     Strict,
-    /// It is ignored, with a note: manifests of a newer Kubernetes may have fields that this build does not know.
+    /// Ignores them with a note: manifests for a newer Kubernetes may have fields that this build does not know.
     Lenient,
 }
 
-/// What the files hold.
+/// The parsed contents of all files.
 #[derive(Debug, Default)]
 pub struct Manifests {
-    /// Every object of a kind that is read, in reading order.
+    /// Every object of a supported kind, in input order.
     pub objects: Vec<Placed>,
     /// One line for each object that was skipped and each field that was ignored.
     pub notes: Vec<String>,
@@ -73,7 +73,7 @@ pub struct Manifests {
 pub struct Placed {
     /// The object.
     pub object: Object,
-    /// Where it was read.
+    /// Its location in the input.
     pub place: Place,
 }
 
@@ -101,7 +101,7 @@ pub fn read(paths: &[PathBuf], stdin: &mut dyn Read, strictness: Strictness) -> 
     reader.finish()
 }
 
-/// Reads one text strictly, as a file of this name.
+/// Parses one text strictly, as if it were a file of this name.
 pub fn read_text(name: &str, text: &str) -> Result<Manifests, Vec<Problem>> {
     let mut reader = Reader::default();
     reader.file(&name.into(), text.into());
@@ -116,7 +116,7 @@ struct Reader {
     manifests: Manifests,
     seen: BTreeMap<ObjectRef, Place>,
     problems: Vec<Problem>,
-    /// A bound was passed, and the last problem says which.
+    /// Whether a limit was exceeded. The last problem names it.
     has_stopped: bool,
 }
 
@@ -175,7 +175,7 @@ impl Reader {
         self.value(place.clone(), value, None);
     }
 
-    /// Takes in one object or list. `inherited` is what a typed list says of items that do not say it.
+    /// `inherited` is the `apiVersion` and `kind` that a typed list implies for items that omit them.
     fn value(&mut self, place: Place, value: Value, inherited: Option<&(String, String)>) {
         if self.has_stopped || self.budget.is_spent() {
             return;
@@ -222,7 +222,7 @@ impl Reader {
         self.object(place, Kind::IpPool, &value);
         for problem in &mut self.problems[earlier..] {
             if let Problem::Field { problem, .. } = problem {
-                // That is where the file has these fields.
+                // In v1alpha2, these fields are in the range.
                 problem.field = problem.field.replace("spec.subnetInfo", "spec.ipRanges[0]");
             }
         }
@@ -242,8 +242,8 @@ impl Reader {
         None
     }
 
-    /// Skips an object of a kind that is not read, or refuses it if one that is read was meant. Leniently, too: what
-    /// is skipped is not declared, and may be deleted for that.
+    /// Skips an object of an unsupported kind, or rejects it if it looks like a misspelt supported one. This holds in
+    /// lenient mode too: a skipped object is not declared, and so may be pruned.
     fn other_kind(&mut self, place: Place, api_version: &str, kind: &str, value: &Value) {
         let object = reference_of(value);
         let Some(meant) = misspelt::meant(api_version, kind) else {
@@ -290,7 +290,7 @@ impl Reader {
         self.manifests.objects.push(Placed { object, place });
     }
 
-    /// Refuses or notes what does not fit the schema of its kind.
+    /// Rejects schema violations, or only notes them in lenient mode.
     fn misfits(&mut self, misfits: impl IntoIterator<Item = Problem>) {
         for misfit in misfits {
             if self.has_stopped || self.budget.is_spent() {
@@ -357,12 +357,11 @@ impl Reader {
     }
 }
 
-/// Whether a value says what it is.
 fn is_object(value: &Value) -> bool {
     value.get("apiVersion").is_some() && value.get("kind").is_some()
 }
 
-/// The items of a list; `None` if this is no list but an object of a kind whose name ends like one.
+/// Takes the items of a list. `None` if this is an object whose kind merely ends in `List`.
 fn list_items(fields: &mut Map<String, Value>, item: &str) -> Option<Vec<Value>> {
     // A list may leave out its items, but not give them under another name: nobody would notice that they are missing.
     let is_known = |field: &String| ["apiVersion", "kind", "metadata", "items"].contains(&field.as_str());

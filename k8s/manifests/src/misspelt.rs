@@ -6,19 +6,19 @@
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::spelling::nearest;
 
-/// The API groups of the kinds that are read. Kubernetes' core has no name.
+/// The API groups of the supported kinds. The core group has the empty name.
 const GROUPS: [&str; 4] = ["", "apps", "crd.antrea.io", "k8s.cni.cncf.io"];
 
-/// What the `apiVersion` and the `kind` of an object should have been.
+/// The suggested correction of an object's `apiVersion` and `kind`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Meant {
-    /// The name of a kind that is read, or of a list.
+    /// The name of a supported kind, or of a list.
     pub kind: String,
-    /// The API version in which that kind is read. `None` for a list, which is read in any.
+    /// The supported API version of that kind. `None` for a list, which is accepted in any version.
     pub api_version: Option<&'static str>,
 }
 
-/// The kind that was meant by one that is not read. `None` if this is another kind.
+/// Suggests the supported kind that an unsupported one is a misspelling of. `None` if it is an unrelated kind.
 ///
 /// Other projects have kinds of the same names: Calico has an `IPPool`, `OpenKruise` a `StatefulSet`. So the group must
 /// be one of ours, too, or nearly. A group without a dot is Kubernetes' own, where nothing else has these names.
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelt_kind_group_or_version_is_known() {
+    fn a_misspelt_kind_group_or_version_is_detected() {
         for (api_version, kind, expected) in [
             ("crd.antrea.io/v1beta1", "IpPool", "IPPool"),
             ("crd.antrea.io/v1beta1", "Pool", "IPPool"),

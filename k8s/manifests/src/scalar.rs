@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-/// The value of a scalar without quotes. `None` for infinity and NaN, which JSON does not have.
+/// Resolves an unquoted scalar. `None` for infinity and NaN, which JSON does not have.
 pub(super) fn plain(text: &str) -> Option<Value> {
     Some(match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,

@@ -15,13 +15,13 @@ use serde_json::{Map, Value};
 
 use super::PROBLEMS_MAX;
 
-/// The schemas of the kinds that were met, each made once.
+/// A cache of each kind's schema.
 #[derive(Debug, Default)]
 pub(super) struct Schemas(BTreeMap<Kind, Value>);
 
 impl Schemas {
-    /// Every field that the object's kind does not have, and every value of another type than its field's. Fields that
-    /// are missing are not reported here: `objects` checks the required ones.
+    /// Reports every unknown field and every value of the wrong type. Missing fields are not reported here: `objects`
+    /// checks the required ones.
     pub(super) fn check(&mut self, kind: Kind, object: &Value, place: &Place) -> Vec<Problem> {
         let schema = self.0.entry(kind).or_insert_with(|| schema(kind));
         let reference = reference_as(kind, object);
@@ -44,7 +44,7 @@ fn schema(kind: Kind) -> Value {
             schema
         }
         Kind::IpPool | Kind::ExternalIpPool | Kind::Egress => {
-            // A definition leaves apiVersion, kind and metadata to the API server: every kind has the same.
+            // A CRD leaves `apiVersion`, `kind` and `metadata` to the API server: they are the same for every kind.
             let mut schema = schema_of::<Namespace>();
             let own = crds::schema(kind);
             for part in ["spec", "status"] {
@@ -55,18 +55,18 @@ fn schema(kind: Kind) -> Value {
     }
 }
 
-/// The schema of a type with those of the types in it, which it refers to, under `$defs`.
+/// The schema of a type, with the schemas of its nested types under `$defs`.
 fn schema_of<T: JsonSchema>() -> Value {
     SchemaGenerator::default().into_root_schema_for::<T>().to_value()
 }
 
-/// One object on its way through the schema of its kind.
+/// The validation of one object against the schema of its kind.
 struct Check<'a> {
-    /// The whole, which holds what its parts refer to.
+    /// The root schema, against which `$ref` is resolved.
     schema: &'a Value,
     object: &'a ObjectRef,
     place: &'a Place,
-    /// Of the value that is looked at.
+    /// The path of the current value.
     path: String,
     problems: Vec<Problem>,
 }
@@ -77,7 +77,7 @@ impl<'a> Check<'a> {
             Some(reference) => self.schema.pointer(reference.trim_start_matches('#')).unwrap_or(&Value::Null),
             None => schema,
         };
-        // Quantities and ports. `null` is as good as nothing, whatever the type.
+        // Quantities and ports. `null` counts as an absent field, whatever the type.
         let any_scalar = schema["x-kubernetes-int-or-string"] == true && (value.is_number() || value.is_string());
         if value.is_null() || any_scalar || self.problems.len() == PROBLEMS_MAX {
             return;
@@ -117,7 +117,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Looks at a value inside the one that is looked at.
+    /// Checks a nested value. `step` appends its segment to the path.
     fn below(&mut self, step: impl FnOnce(&mut String), value: &Value, schema: &'a Value) {
         let length = self.path.len();
         step(&mut self.path);

@@ -21,7 +21,7 @@ fn refused(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn documents_and_lists_are_read_in_order_and_empty_documents_are_passed_over() {
+fn documents_and_lists_are_read_in_order_and_empty_documents_are_skipped() {
     let text = format!(
         "---\n# nothing\n---{POOL}---\n{NODE}\n---\nkind: List\napiVersion: v1\nitems:\n- {NODE_B}\n- kind: List\n  \
          apiVersion: v1\n  items: [{{apiVersion: v1, kind: Namespace, metadata: {{name: ns}}}}]\n",
@@ -43,7 +43,7 @@ fn documents_and_lists_are_read_in_order_and_empty_documents_are_passed_over() {
 }
 
 #[test]
-fn items_of_a_typed_list_need_not_say_what_they_are() {
+fn items_of_a_typed_list_inherit_their_kind() {
     let text = r#"{"kind": "NodeList", "apiVersion": "v1", "items": [{"metadata": {"name": "a"}}]}"#;
     assert_eq!(names(&read_text("x.json", text).expect("reads")), ["Node a"]);
     assert_eq!(names(&read_text("-", text).expect("reads")), ["Node a"]);
@@ -82,7 +82,7 @@ fn other_kinds_are_skipped_with_a_line_each() {
     );
 }
 
-/// What is skipped is not declared. `apply --prune` and `dev` would delete it.
+/// A skipped object is not declared, so `apply --prune` and `dev` would delete it.
 #[test]
 fn an_object_whose_kind_is_misspelt_is_never_skipped() {
     for (from, to, expected) in [
@@ -111,7 +111,7 @@ fn an_object_whose_kind_is_misspelt_is_never_skipped() {
 }
 
 #[test]
-fn every_problem_of_every_document_is_told_with_its_place() {
+fn every_problem_of_every_document_is_reported_with_its_location() {
     let text = format!(
         "[1]\n---\n{{kind: Node}}\n---\n{{apiVersion: v1, kind: 5}}\n---\n\
          {{apiVersion: v1, kind: Node, metadata: {{name: 7}}}}\n---\n{NODE}\n---\n{NODE}\n---\n\
@@ -133,7 +133,7 @@ fn every_problem_of_every_document_is_told_with_its_place() {
 }
 
 #[test]
-fn what_is_not_yaml_is_told_with_its_line_and_repeated_keys_are_refused() {
+fn invalid_yaml_is_reported_with_its_line_and_duplicate_keys_are_rejected() {
     let problems = refused("a: [1\n");
     assert!(problems[0].starts_with("x.yaml: document 1"), "{problems:?}");
     let problems = refused("apiVersion: v1\nkind: Node\nkind: Pod\n");
@@ -159,7 +159,7 @@ fn a_document_after_one_with_a_repeated_key_is_still_read() {
     assert!(problems[1].starts_with("x.yaml: document 2"), "{problems:?}");
 }
 
-/// Reads files of these names and texts with so little of the budget left.
+/// Reads files of these names and texts with only `left` bytes of the budget remaining.
 fn within(left: usize, files: &[(&str, &str)]) -> Vec<String> {
     let mut reader = Reader::default();
     reader.budget.spend(PARSED_MAX - left).expect("it is not spent");
@@ -302,7 +302,7 @@ fn anchors_and_merges_work() {
 }
 
 #[test]
-fn a_directory_is_read_in_name_order_and_what_begins_with_a_dot_is_not() {
+fn a_directory_is_read_in_name_order_without_dotfiles() {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, node: &str| {
         let path = dir.path().join(name);
@@ -336,7 +336,7 @@ fn problems_of_all_files_are_collected() {
 }
 
 #[test]
-fn a_file_past_the_bound_is_not_read() {
+fn a_file_over_the_size_limit_is_rejected() {
     let problems = read(&["-".into()], &mut std::io::repeat(b' '), Strictness::Strict).expect_err("must be refused");
     assert!(matches!(&problems[..], [Problem::TooLarge { limit: FILE_MAX, .. }]), "{problems:?}");
 }
@@ -351,7 +351,7 @@ proptest::proptest! {
     }
 
     #[test]
-    fn an_object_that_is_damaged_is_refused_whole_or_taken_by_the_ledger(at in 0..POOL.len(), byte in 32_u8..127) {
+    fn a_corrupted_object_is_rejected_or_valid_for_the_ledger(at in 0..POOL.len(), byte in 32_u8..127) {
         let mut bytes = POOL.as_bytes().to_vec();
         bytes[at] = byte;
         if let Ok(manifests) = read(&["-".into()], &mut bytes.as_slice(), Strictness::Strict) {

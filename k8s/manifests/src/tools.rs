@@ -4,7 +4,7 @@ use std::path::Path;
 
 const CHART: &str = "Chart.yaml";
 
-/// The command that renders the manifests which this file helps to describe, if it is such a file.
+/// The command that renders the manifests, if this file is an input of kustomize or Helm.
 pub(super) fn renderer(file: &Path) -> Option<String> {
     let (name, directory) = (file.file_name()?.to_str()?, file.parent()?);
     if matches!(name, "kustomization.yaml" | "kustomization.yml" | "Kustomization") {

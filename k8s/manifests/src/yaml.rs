@@ -12,12 +12,12 @@ use super::budget::{Budget, NESTING_MAX, Unread};
 use super::document::Document;
 use super::scalar;
 
-/// The documents of a text.
+/// A parser for the YAML documents of a text.
 pub(super) struct Yaml<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    /// The lines of the file before the text.
+    /// The number of lines in the file before the text.
     skipped: usize,
-    /// Where the latest event begins.
+    /// The position of the latest event.
     at: Marker,
     anchors: BTreeMap<usize, Value>,
     duplicates: Vec<String>,
@@ -36,7 +36,7 @@ impl<'a> Yaml<'a> {
         (self.skipped + self.at.line()) as u64
     }
 
-    /// The next document that is not empty. None can follow an error.
+    /// Parses the next non-empty document. Must not be called after an error.
     pub(super) fn document(&mut self, budget: &mut Budget) -> Result<Option<Document>, Unread> {
         loop {
             let event = match self.event()? {
@@ -75,7 +75,7 @@ impl<'a> Yaml<'a> {
         Unread::Invalid(self.located(what))
     }
 
-    /// The value that begins with this event.
+    /// Parses the value that begins with this event.
     fn node(&mut self, event: Event<'a>, depth: usize, budget: &mut Budget) -> Result<Value, Unread> {
         if depth > NESTING_MAX {
             return Err(self.invalid(&format!("nested deeper than {NESTING_MAX} levels")));

@@ -11,20 +11,20 @@ use super::{LabelSelector, ObjectMeta};
 pub struct Egress {
     /// Metadata.
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     pub spec: EgressSpec,
 }
 
 /// `spec` of an Egress. The singular and the plural fields exclude each other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressSpec {
-    /// The Pods whose traffic it is.
+    /// The Pods whose traffic uses the egress IPs.
     #[serde(rename = "appliedTo")]
     pub applied_to: AppliedTo,
-    /// The one address.
+    /// The egress IP, in the singular form.
     #[serde(rename = "egressIP", default, skip_serializing_if = "Option::is_none")]
     pub egress_ip: Option<Name>,
-    /// Several addresses. The i-th is of the i-th pool; Holdfast chooses the ones that are `""`.
+    /// The egress IPs, in the plural form. Each belongs to the pool at its index; `""` is allocated from that pool.
     #[serde(
         rename = "egressIPs",
         default,
@@ -32,10 +32,10 @@ pub struct EgressSpec {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub egress_ips: Vec<Name>,
-    /// The pool of the one address.
+    /// The pool of `egressIP`.
     #[serde(rename = "externalIPPool", default, skip_serializing_if = "Option::is_none")]
     pub external_ip_pool: Option<Name>,
-    /// The pools of several addresses.
+    /// The pools of `egressIPs`.
     #[serde(
         rename = "externalIPPools",
         default,
@@ -43,7 +43,7 @@ pub struct EgressSpec {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub external_ip_pools: Vec<Name>,
-    /// The most traffic.
+    /// The rate limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bandwidth>,
 }
@@ -52,10 +52,10 @@ pub struct EgressSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedTo {
-    /// The labels of these Pods.
+    /// The label selector for Pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_selector: Option<LabelSelector>,
-    /// The Namespaces of these Pods.
+    /// The label selector for their Namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace_selector: Option<LabelSelector>,
 }
@@ -63,7 +63,7 @@ pub struct AppliedTo {
 /// `bandwidth` of an Egress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bandwidth {
-    /// Bits a second, as a quantity: `10M`.
+    /// The rate in bits per second, as a quantity: `10M`.
     pub rate: Name,
     /// Bits in a burst, as a quantity.
     pub burst: Name,

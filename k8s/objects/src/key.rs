@@ -8,8 +8,7 @@ use holdfast_statemachine::row::{PoolId, PoolKind};
 
 use crate::Kind;
 
-/// Names one object. Keys sort by kind, in the order in which objects are proposed to the ledger, then by namespace and
-/// name.
+/// The key of an object. Keys sort by kind, in the order of proposal to the ledger, then by namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// Its kind.
@@ -56,7 +55,7 @@ impl Key {
         }
     }
 
-    /// The object, as the ledger records it. The ledger records no Namespaces and no networks.
+    /// The object's ID in the ledger. `None` for Namespaces and networks, which the ledger does not record.
     pub fn object(&self) -> Option<ObjectId> {
         let (namespace, name) = (self.namespace.clone(), self.name.clone());
         Some(match self.kind {

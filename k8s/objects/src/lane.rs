@@ -2,20 +2,20 @@
 
 use crate::Kind;
 
-/// Kinds whose objects decide about each other in the ledger, and about no object of another lane.
+/// A set of kinds whose objects affect each other in the ledger, but no object of another lane.
 ///
-/// Each lane has its own first lists, queues, loop and writers, so no lane waits for another. A lost Node must not wait
-/// for the list of a hundred thousand Pods, nor for answers about them.
+/// Each lane has its own initial lists, work queues, loop and writers, so no lane waits for another. The failover of a
+/// lost Node must not wait for a hundred thousand Pods to be listed or reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Which Node hosts which Egress address.
+    /// The assignment of egress IPs to Nodes.
     Placement,
-    /// Which addresses StatefulSets and Pods have.
+    /// The allocation of addresses to StatefulSets and Pods.
     Addresses,
 }
 
 impl Lane {
-    /// All of them.
+    /// All lanes.
     pub const ALL: [Lane; 2] = [Lane::Placement, Lane::Addresses];
 
     /// The lane of a kind.
@@ -26,7 +26,7 @@ impl Lane {
         }
     }
 
-    /// What people read: `placement` or `addresses`.
+    /// The display name: `placement` or `addresses`.
     pub fn name(self) -> &'static str {
         match self {
             Lane::Placement => "placement",

@@ -57,8 +57,8 @@ use crate::problem::{FieldProblem, push_field, push_index};
 
 pub use crate::object_ref::ObjectRef;
 
-/// The kinds, in the order in which their objects are proposed to the ledger. A Namespace is never proposed: it only
-/// says which pools the objects in it draw from.
+/// The supported kinds, in the order in which their objects are proposed to the ledger. A Namespace is never proposed:
+/// it only names the pools that its objects allocate from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// `v1` Namespace.
@@ -80,7 +80,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Kind; 8] = [
         Kind::Namespace,
         Kind::IpPool,
@@ -92,7 +92,7 @@ impl Kind {
         Kind::Network,
     ];
 
-    /// As in an object's `kind`.
+    /// The value of an object's `kind`.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Namespace => "Namespace",
@@ -106,7 +106,7 @@ impl Kind {
         }
     }
 
-    /// As in an object's `apiVersion`.
+    /// The value of an object's `apiVersion`.
     pub fn api_version(self) -> &'static str {
         match self {
             Kind::Namespace | Kind::Node | Kind::Pod => "v1",
@@ -121,13 +121,13 @@ impl Kind {
         matches!(self, Kind::Pod | Kind::StatefulSet | Kind::Network)
     }
 
-    /// The kind of this name in this API version, if it is one that is read.
+    /// Looks up a supported kind by API version and name.
     pub fn find(api_version: &str, name: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.name() == name && kind.api_version() == api_version)
     }
 }
 
-/// One object.
+/// An object of any supported kind.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Object {
     /// See [`Kind::Namespace`].
@@ -203,7 +203,7 @@ impl Object {
     }
 }
 
-/// The object that an untyped value says it is, for messages about it.
+/// The reference that an untyped object's `kind` and `metadata` give, for messages.
 pub fn reference_of(value: &Value) -> ObjectRef {
     let text = |pointer| value.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
     ObjectRef {
@@ -213,7 +213,7 @@ pub fn reference_of(value: &Value) -> ObjectRef {
     }
 }
 
-/// The same for an object that is known to be of this kind.
+/// The reference of an untyped object whose kind is known.
 pub fn reference_as(kind: Kind, value: &Value) -> ObjectRef {
     let ObjectRef { namespace, name, .. } = reference_of(value);
     let namespace = kind.namespaced().then(|| namespace.unwrap_or_else(|| "default".into()));
@@ -224,7 +224,7 @@ fn typed<T: DeserializeOwned>(kind: Kind, value: &Value) -> Result<T, FieldProbl
     serde_path_to_error::deserialize(value).map_err(|error| misread(kind, value, &error))
 }
 
-/// Which field cannot be read, and what it may hold.
+/// Converts a serde error into the field's path, its value and the allowed values.
 fn misread(kind: Kind, value: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> FieldProblem {
     let object = reference_as(kind, value);
     let mut path = String::new();
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_of_another_type_is_named_with_its_value_and_what_is_allowed() {
+    fn a_wrong_type_is_reported_with_the_value_and_the_allowed_values() {
         let cases = [
             (Kind::Node, json!({}), ("metadata", "nothing", "it is required")),
             (Kind::Node, json!({"metadata": {}}), ("metadata.name", "nothing", "it is required")),
@@ -302,14 +302,14 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_is_none_is_refused_with_what_it_should_be() {
+    fn an_invalid_timestamp_is_rejected_with_the_expected_format() {
         let value = json!({"metadata": {"name": "a", "creationTimestamp": "yesterday"}});
         let (field, held, _) = refused(Kind::Namespace, &value);
         assert_eq!((field.as_str(), held.as_str()), ("metadata.creationTimestamp", "\"yesterday\""));
     }
 
     #[test]
-    fn null_is_as_good_as_nothing_and_other_fields_are_passed_over() {
+    fn null_counts_as_absent_and_unknown_fields_are_ignored() {
         let value = json!({
             "apiVersion": "v1", "kind": "Pod", "status": null, "extra": [1],
             "metadata": {

@@ -11,13 +11,13 @@ pub const FIELD_MANAGER: &str = "holdfast";
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manager {
-    /// The writer's name for itself.
+    /// The field manager's name.
     #[serde(default)]
     pub manager: Name,
     /// `status`, or empty for the object itself.
     #[serde(default)]
     pub subresource: Name,
-    /// When it last wrote.
+    /// The time of its last write.
     #[serde(default)]
     pub time: Option<jiff::Timestamp>,
     /// The fields that it owns.
@@ -26,7 +26,7 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// Whether this is Holdfast itself, by whichever replica.
+    /// Whether this is Holdfast, on any replica.
     pub fn is_holdfast(&self) -> bool {
         &*self.manager == FIELD_MANAGER
     }

@@ -6,7 +6,7 @@ use holdfast_statemachine::Name;
 use jiff::Timestamp;
 use serde::{Deserialize, Deserializer};
 
-/// `null` counts as a field that is not there.
+/// Deserializes `null` like an absent field.
 pub(super) fn null_is_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
@@ -33,10 +33,10 @@ pub struct ObjectMeta {
     /// Labels.
     #[serde(default, deserialize_with = "null_is_default")]
     pub labels: BTreeMap<Name, Name>,
-    /// When the Kubernetes API first stored it.
+    /// The time at which the API server created the object.
     #[serde(default)]
     pub creation_timestamp: Option<Timestamp>,
-    /// When its deletion was asked for.
+    /// The deletion deadline, set once deletion has been requested.
     #[serde(default)]
     pub deletion_timestamp: Option<Timestamp>,
     /// Its owners.
@@ -56,7 +56,7 @@ impl ObjectMeta {
         self.namespace.clone().filter(|namespace| !namespace.is_empty()).unwrap_or_else(|| "default".into())
     }
 
-    /// The owner that manages it, if one does.
+    /// The controlling owner, if there is one.
     pub fn controller(&self) -> Option<&OwnerReference> {
         self.owner_references.iter().find(|owner| owner.controller == Some(true))
     }
@@ -75,7 +75,7 @@ pub struct OwnerReference {
     /// The owner's UID.
     #[serde(default)]
     pub uid: Option<Name>,
-    /// Whether it is the one that manages the object.
+    /// Whether this owner is the object's controller.
     #[serde(default)]
     pub controller: Option<bool>,
 }

@@ -10,11 +10,11 @@ use serde_json::Value;
 use super::metadata::null_is_default;
 use super::{ObjectMeta, Pod};
 
-/// The networks that a Pod joins beside the default one.
+/// The annotation with the networks that a Pod joins in addition to the default one.
 pub const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
-/// The network that takes the place of a Pod's default network.
+/// The annotation with the network that replaces a Pod's default network.
 pub const DEFAULT_NETWORK: &str = "v1.multus-cni.io/default-network";
-/// Where Multus looks for a default network without a namespace, unless its `multusNamespace` is another.
+/// The namespace in which Multus looks up an unqualified default network, unless `multusNamespace` overrides it.
 const MULTUS_NAMESPACE: &str = "kube-system";
 /// The interfaces and addresses that Multus has set up for a Pod.
 pub const NETWORK_STATUS: &str = "k8s.v1.cni.cncf.io/network-status";
@@ -31,7 +31,7 @@ pub fn selects_networks(annotations: &BTreeMap<Name, Name>) -> bool {
 pub struct Network {
     /// Metadata.
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     #[serde(default, deserialize_with = "null_is_default")]
     pub spec: NetworkSpec,
 }
@@ -111,7 +111,7 @@ impl Selection {
         format!("{}/{}", self.namespace, self.name).into()
     }
 
-    /// Reads either form of an annotation.
+    /// Parses either form of the annotation: JSON or comma-separated.
     fn parse_list(text: &str, namespace: &Name) -> Result<Vec<Selection>, SelectionError> {
         let mut all: Vec<Selection> = if text.contains(['[', '{', '"']) {
             serde_json::from_str(text)?
@@ -146,20 +146,20 @@ impl Selection {
         texts.filter_map(|text| address::parse(text.as_str()?.split('/').next()?).ok())
     }
 
-    /// Whether the Pod asks for certain addresses on this network.
+    /// Whether the Pod requests specific addresses on this network.
     pub fn names_addresses(&self) -> bool {
         [&self.ips, &self.cni_args["ips"]].iter().any(|ips| ips.as_array().is_some_and(|ips| !ips.is_empty()))
     }
 }
 
-/// An address that a Pod shows.
+/// An address in a Pod's status or network status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownAddress {
     /// The address.
     pub address: IpAddr,
     /// The network, as `NAMESPACE/NAME`. `None` for the default network.
     pub network: Option<Name>,
-    /// The interface, if it is shown.
+    /// The interface, if it is reported.
     pub interface: Option<Name>,
 }
 
@@ -174,7 +174,7 @@ struct NetworkStatus {
 }
 
 impl Pod {
-    /// The addresses of its own in [`NETWORK_STATUS`] and `status.podIPs`, each once.
+    /// The Pod's addresses in [`NETWORK_STATUS`] and `status.podIPs`, without duplicates. Empty with `hostNetwork`.
     pub fn shown_addresses(&self) -> Vec<ShownAddress> {
         let text = self.metadata.annotations.get(NETWORK_STATUS);
         let mut statuses: Vec<NetworkStatus> = text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();

@@ -12,10 +12,10 @@ use super::metadata::null_is_default;
 pub struct Node {
     /// Metadata.
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     #[serde(default, deserialize_with = "null_is_default")]
     pub spec: NodeSpec,
-    /// What the kubelet and the node controller report.
+    /// The state that the kubelet and the node controller report.
     #[serde(default, deserialize_with = "null_is_default")]
     pub status: NodeStatus,
 }
@@ -34,7 +34,7 @@ pub struct NodeSpec {
     /// Whether it is cordoned.
     #[serde(default, deserialize_with = "null_is_default")]
     pub unschedulable: bool,
-    /// The networks of its Pods, if Kubernetes allots them.
+    /// The Pod CIDRs, if Kubernetes allocates them.
     #[serde(default, rename = "podCIDRs", deserialize_with = "null_is_default")]
     pub pod_cidrs: Vec<Name>,
 }
@@ -76,10 +76,10 @@ pub struct NodeCondition {
     pub kind: Name,
     /// `True`, `False` or `Unknown`.
     pub status: Name,
-    /// When `status` last changed.
+    /// The time of the last transition of `status`.
     #[serde(default, rename = "lastTransitionTime")]
     pub since: Option<Timestamp>,
-    /// Why it has this status, for people.
+    /// The human-readable reason for the status.
     #[serde(default, deserialize_with = "null_is_default")]
     pub message: Name,
 }

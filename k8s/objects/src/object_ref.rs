@@ -4,7 +4,7 @@ use std::fmt;
 
 use holdfast_statemachine::Name;
 
-/// Names one object.
+/// The kind, namespace and name of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectRef {
     /// Its kind, as written.

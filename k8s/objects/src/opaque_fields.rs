@@ -6,18 +6,17 @@ use serde::{Deserialize, Serialize};
 use crate::steering::Steering;
 use crate::{AppliedTo, Bandwidth};
 
-/// What `EgressRow::rest` holds, as JSON: always the same text for the same content, since fields stand in the order
-/// of the types and maps are sorted.
+/// The content of `EgressRow::rest`. Its JSON is canonical, since fields are in declaration order and maps are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OpaqueFields {
-    /// Whose traffic.
+    /// The Pod and Namespace selectors.
     #[serde(default)]
     pub applied_to: AppliedTo,
-    /// How much traffic.
+    /// The rate limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bandwidth>,
-    /// Which traffic, and by which of its IPs.
+    /// The destinations, balancing mode and source port mode.
     #[serde(default, skip_serializing_if = "Steering::is_default")]
     pub steering: Steering,
     /// `holdfast.dev/static-node`.
@@ -31,7 +30,7 @@ impl OpaqueFields {
         serde_json::to_string(self).expect("texts in maps with text keys are JSON").into()
     }
 
-    /// Reads the text; what is none of ours (an Egress declared without Kubernetes) selects nothing.
+    /// Parses the text. Any other format (an Egress declared without Kubernetes) selects nothing.
     pub fn from_text(text: &str) -> OpaqueFields {
         serde_json::from_str(text).unwrap_or_default()
     }

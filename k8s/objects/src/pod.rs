@@ -11,10 +11,10 @@ use super::metadata::null_is_default;
 pub struct Pod {
     /// Metadata.
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     #[serde(default, deserialize_with = "null_is_default")]
     pub spec: PodSpec,
-    /// What the kubelet reports.
+    /// The state that the kubelet reports.
     #[serde(default, deserialize_with = "null_is_default")]
     pub status: PodStatus,
 }
@@ -26,10 +26,10 @@ pub struct PodSpec {
     /// Whether it uses its Node's addresses.
     #[serde(default, deserialize_with = "null_is_default")]
     pub host_network: bool,
-    /// The Node that it was given to. It is missing before that.
+    /// The Node that it is scheduled to, if any.
     #[serde(default)]
     pub node_name: Option<Name>,
-    /// How many seconds its containers have to end.
+    /// The time that its containers have to terminate, in seconds.
     #[serde(default)]
     pub termination_grace_period_seconds: Option<i64>,
 }

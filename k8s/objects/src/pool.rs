@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::metadata::null_is_default;
 use super::{LabelSelector, ObjectMeta};
 
-/// Addresses for Pods.
+/// A pool of Pod addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct IpPool {
     /// Metadata.
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     pub spec: IpPoolSpec,
 }
 
@@ -19,7 +19,7 @@ pub struct IpPool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct IpPoolSpec {
-    /// The ranges, in the order in which addresses are taken from them.
+    /// The ranges, in allocation order.
     #[serde(default, deserialize_with = "null_is_default")]
     pub ip_ranges: Vec<IpRange>,
     /// The subnet that the addresses belong to.
@@ -27,12 +27,12 @@ pub struct IpPoolSpec {
     pub subnet_info: Option<SubnetInfo>,
 }
 
-/// Addresses for Egress.
+/// A pool of egress IPs.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct ExternalIpPool {
     /// Metadata.
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     pub spec: ExternalIpPoolSpec,
 }
 
@@ -40,13 +40,13 @@ pub struct ExternalIpPool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExternalIpPoolSpec {
-    /// The ranges, in the order in which addresses are taken from them.
+    /// The ranges, in allocation order.
     #[serde(default, deserialize_with = "null_is_default")]
     pub ip_ranges: Vec<IpRange>,
     /// The subnet that the addresses belong to, where they have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet_info: Option<SubnetInfo>,
-    /// Which Nodes may host the addresses; `{}` matches every Node.
+    /// The Nodes that may host the egress IPs; `{}` matches every Node.
     pub node_selector: LabelSelector,
 }
 
@@ -70,7 +70,7 @@ pub struct IpRange {
 pub struct SubnetInfo {
     /// The gateway's address.
     pub gateway: Name,
-    /// Bits of the network.
+    /// The subnet's prefix length.
     pub prefix_length: u32,
     /// 802.1Q tag.
     #[serde(default, skip_serializing_if = "Option::is_none")]

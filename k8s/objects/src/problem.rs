@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::object_ref::ObjectRef;
 
-/// Where an object was read.
+/// The location of an object in the input.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The file as named, or `-` for standard input.
@@ -17,7 +17,7 @@ pub struct Place {
     pub document: usize,
     /// The line on which the document begins, from 1; 0 where it is not known (JSON).
     pub line: u64,
-    /// Which item of a list in it: `items[2]`, `items[0].items[1]`; empty for the document itself.
+    /// The path of the list item: `items[2]`, `items[0].items[1]`; empty for the document itself.
     pub item: String,
 }
 
@@ -34,7 +34,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// A field of an object that does not hold what it may.
+/// A field with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("{object}: {}", self.message())]
 pub struct FieldProblem {
@@ -42,9 +42,9 @@ pub struct FieldProblem {
     pub object: ObjectRef,
     /// The field's path: `spec.ipRanges[0].cidr`, `metadata.annotations[holdfast.dev/headroom]`.
     pub field: String,
-    /// What it holds, as JSON, cut to 200 characters; `nothing` where it is missing.
+    /// The value as JSON, truncated to 200 characters; `nothing` if it is missing.
     pub value: String,
-    /// What would be allowed.
+    /// A description of the allowed values.
     pub allowed: String,
 }
 
@@ -62,22 +62,22 @@ impl FieldProblem {
         }
     }
 
-    /// A problem with a field that holds text.
+    /// Creates the error for an invalid string value.
     pub fn text(object: &ObjectRef, field: impl Into<String>, value: &str, allowed: impl Into<String>) -> Self {
         let value = Value::from(value);
         FieldProblem { object: object.clone(), field: field.into(), value: shown(&value), allowed: allowed.into() }
     }
 
-    /// A problem with a field that is not there.
+    /// Creates the error for a missing field.
     pub fn missing(object: &ObjectRef, field: impl Into<String>, allowed: impl Into<String>) -> Self {
         let value = MISSING.to_owned();
         FieldProblem { object: object.clone(), field: field.into(), value, allowed: allowed.into() }
     }
 
-    /// A field whose value is of another type than `expected`, which is named as serde or JSON Schema names it.
+    /// Creates the error for a value of the wrong type. `expected` is a type name of serde or JSON Schema.
     pub fn mistyped(object: &ObjectRef, field: impl Into<String>, value: Option<&Value>, expected: &str) -> Self {
         let allowed = match expected {
-            // YAML reads `no` as a truth value and `1.20` as a number where a text was meant.
+            // YAML reads `no` as a boolean and `1.20` as a number where a string was intended.
             "string" | "a string" if matches!(value, Some(Value::Bool(_) | Value::Number(_))) => "a string, in quotes",
             "string" | "a string" => "a string",
             "boolean" | "a boolean" => "true or false",
@@ -94,8 +94,8 @@ impl FieldProblem {
     }
 }
 
-/// Adds a field's name to the path of what it is in. The names of annotations and labels stand in brackets, so that
-/// their dots are not taken for steps.
+/// Appends a field name to a path. Annotation and label keys go in brackets, so that their dots are not mistaken for
+/// separators.
 pub fn push_field(path: &mut String, name: &str) {
     if name.contains(['.', '/']) {
         write!(path, "[{name}]").expect("a String takes all that is written");
@@ -107,12 +107,12 @@ pub fn push_field(path: &mut String, name: &str) {
     path.push_str(name);
 }
 
-/// Adds an item's position to the path of its list.
+/// Appends a list index to a path.
 pub fn push_index(path: &mut String, index: usize) {
     write!(path, "[{index}]").expect("a String takes all that is written");
 }
 
-/// A value as JSON, cut to 200 characters.
+/// Formats a value as JSON, truncated to 200 characters.
 pub fn shown(value: &Value) -> String {
     const LONGEST: usize = 200;
     // The value may be huge, so writing ends when the buffer is full.
@@ -126,7 +126,7 @@ pub fn shown(value: &Value) -> String {
     }
 }
 
-/// Why manifests are refused.
+/// An error in reading or writing manifests.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// A file or directory cannot be read.
@@ -134,27 +134,27 @@ pub enum Problem {
     Unreadable {
         /// The file or directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The I/O error.
         error: std::io::Error,
     },
-    /// With this file, the input is larger than is read.
+    /// This file takes the input over the size limit.
     #[error(
         "{file}: the files are larger than {limit} bytes in all: apply fewer at a time, each part as its own --set"
     )]
     TooLarge {
         /// The file as named.
         file: Arc<str>,
-        /// The most that is read, in bytes.
+        /// The size limit, in bytes.
         limit: u64,
     },
-    /// More files than are read at once, or directories nested too deep.
+    /// There are too many files, or directories are nested too deeply.
     #[error("{}: {what}: at most {limit}", path.display())]
     TooMany {
-        /// Where it was noticed.
+        /// The path at which the limit was reached.
         path: PathBuf,
-        /// What there is too much of.
+        /// The name of the limited quantity.
         what: &'static str,
-        /// How many are allowed.
+        /// The limit.
         limit: usize,
     },
     /// A document is neither YAML nor JSON, or is nested too deep, or has a duplicate key.
@@ -162,13 +162,13 @@ pub enum Problem {
     Syntax {
         /// The document.
         place: Place,
-        /// What the parser says, with line and column.
+        /// The parser's error, with line and column.
         message: String,
     },
-    /// A field does not hold what it may.
+    /// A field has an invalid value.
     #[error("{place}: {problem}")]
     Field {
-        /// Where the object was read.
+        /// The object's location.
         place: Place,
         /// The field. Boxed: it is large, and a `Result` is as large as its error.
         problem: Box<FieldProblem>,
@@ -176,31 +176,31 @@ pub enum Problem {
     /// A field that the object's kind does not have.
     #[error("{place}: {object}: {field} is not a field of {}{}", object.kind, did_you_mean(nearest.as_deref()))]
     UnknownField {
-        /// Where the object was read.
+        /// The object's location.
         place: Place,
         /// The object.
         object: ObjectRef,
         /// The field's path.
         field: String,
-        /// The path of the field that has nearly the same name, if one does.
+        /// The path of a known field with a similar name, if there is one.
         nearest: Option<String>,
     },
-    /// One object is given twice.
+    /// An object is defined twice.
     #[error("{second}: duplicate {object}, first defined at {first}")]
     Duplicate {
         /// The object.
         object: ObjectRef,
-        /// Where it was read first.
+        /// The location of the first definition.
         first: Box<Place>,
-        /// Where it was read again.
+        /// The location of the second definition.
         second: Box<Place>,
     },
-    /// An object cannot be written as text.
+    /// An object cannot be serialized.
     #[error("failed to serialize as {format}: {message}")]
     Unwritable {
         /// YAML or JSON.
         format: &'static str,
-        /// What the writer says.
+        /// The serializer's error.
         message: String,
     },
     /// The input takes too much memory once it is parsed.
@@ -210,20 +210,20 @@ pub enum Problem {
         limit >> 20
     )]
     OverBudget {
-        /// Where the budget ran out.
+        /// The location at which the memory limit was reached.
         place: Place,
-        /// The budget, in bytes.
+        /// The memory limit, in bytes.
         limit: usize,
     },
     /// The rest of the input was not read.
     #[error("stopped after {errors} errors")]
     Stopped {
-        /// How many were found.
+        /// The number of errors found.
         errors: usize,
     },
 }
 
-/// The end of a sentence about an unknown name.
+/// The "did you mean" suffix of a message about an unknown name. Empty without a suggestion.
 pub fn did_you_mean(nearest: Option<&str>) -> String {
     nearest.map(|nearest| format!("; did you mean {nearest}?")).unwrap_or_default()
 }

@@ -2,8 +2,8 @@
 
 use strsim::osa_distance;
 
-/// The known name that differs from `name` in the fewest letters, whatever their case. `None` if even that one differs
-/// in more than a third of them. Of several the first.
+/// The known name with the smallest case-insensitive edit distance to `name`; the first one wins a tie. `None` if every
+/// name differs in more than a third of its letters.
 pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     // No known name is nearly so long, and comparing costs the product of the lengths.
     let name = Some(name).filter(|name| name.len() <= 128)?.to_lowercase();
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_is_found_and_none_that_is_far() {
+    fn only_a_close_name_is_suggested() {
         let known = ["egressIP", "egressIPs", "externalIPPool", "externalIPPools", "appliedTo", "cidr"];
         for (name, expected) in [
             ("externalIpPool", Some("externalIPPool")),

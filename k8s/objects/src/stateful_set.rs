@@ -13,9 +13,9 @@ use super::{ObjectMeta, PodSpec};
 pub struct StatefulSet {
     /// Metadata.
     pub metadata: ObjectMeta,
-    /// What is wanted.
+    /// The desired state.
     pub spec: StatefulSetSpec,
-    /// What the controller says; `None` in most manifests.
+    /// The state that the StatefulSet controller reports; `None` in most manifests.
     #[serde(default)]
     pub status: Option<StatefulSetStatus>,
 }
@@ -30,7 +30,7 @@ pub struct StatefulSetSpec {
     /// How the Pods are numbered.
     #[serde(default, deserialize_with = "null_is_default")]
     pub ordinals: Ordinals,
-    /// What the controller makes each Pod from.
+    /// The Pod template.
     pub template: PodTemplate,
     /// How Pods of an older template are replaced.
     #[serde(default, deserialize_with = "null_is_default")]
@@ -40,7 +40,7 @@ pub struct StatefulSetSpec {
 /// `spec.updateStrategy` of a StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct UpdateStrategy {
-    /// `RollingUpdate` or `OnDelete`. The API server fills in the former.
+    /// `RollingUpdate` (the API server's default) or `OnDelete`.
     #[serde(default, rename = "type")]
     pub kind: Option<Name>,
 }
@@ -56,10 +56,10 @@ pub struct Ordinals {
 /// `spec.template` of a StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct PodTemplate {
-    /// Metadata of the Pods to be.
+    /// The metadata of the Pods.
     #[serde(default, deserialize_with = "null_is_default")]
     pub metadata: TemplateMeta,
-    /// `spec` of the Pods to be.
+    /// The `spec` of the Pods.
     #[serde(default, deserialize_with = "null_is_default")]
     pub spec: PodSpec,
 }
@@ -85,10 +85,10 @@ pub struct StatefulSetStatus {
     /// The `metadata.generation` that the controller has seen.
     #[serde(default)]
     pub observed_generation: Option<i64>,
-    /// How many Pods there are.
+    /// The number of Pods.
     #[serde(default)]
     pub replicas: u32,
-    /// How many of them have the newest template and are not being deleted.
+    /// The number of Pods that have the newest template and are not being deleted.
     #[serde(default)]
     pub updated_replicas: u32,
 }

@@ -9,12 +9,12 @@ use crate::ObjectMeta;
 
 /// The annotation that has the hash.
 const ANNOTATION: &str = "kubernetes.io/config.mirror";
-/// The most bytes of a hash. The kubelet writes 32.
+/// The maximum length of a hash, in bytes. The kubelet writes 32.
 const HASH_MAX: usize = 64;
 /// No UID that the API server makes begins like this.
 const PREFIX: &str = "static:";
 
-/// The UID of the static Pod that a Pod with this metadata shows, if it shows one.
+/// The stable UID of the static Pod, if this is the metadata of a mirror Pod.
 ///
 /// Whoever may create a Pod can write the annotation, and the ledger finds bound Pods by their UID alone. The UID
 /// contains the namespace and the name, so that no Pod can pass for another.

@@ -6,10 +6,10 @@ use std::fmt;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
-/// The most CIDRs that a message lists.
+/// The maximum number of CIDRs in a message.
 const LISTED_MAX: usize = 8;
 
-/// The default is an Egress without annotations.
+/// The parsed steering annotations. The default is that of an Egress without annotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Steering {
@@ -24,7 +24,7 @@ pub struct Steering {
     pub keeps_ports: bool,
 }
 
-/// Which of an Egress's IPs of one family a Pod uses.
+/// The rule by which a Pod gets one of an Egress's IPs of a family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Balance {
@@ -33,7 +33,7 @@ pub enum Balance {
     First,
     /// The one with the fewest Pods, which the Pod then keeps.
     Spread,
-    /// The same, among those in the Pod's zone if there are any.
+    /// Like `Spread`, but among the IPs in the Pod's zone if there are any.
     Zone,
 }
 

@@ -12,7 +12,7 @@ use crate::antrea_controller::{AntreaConfig, AntreaController, CONFIG, Component
 const CONTROLLER: &str = "antrea-controller";
 const AGENTS: &str = "antrea-agent";
 
-/// Looks at the controller and the agents.
+/// Checks antrea-controller and the Antrea agents.
 pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
     let controller = match answered(AntreaController::find(client)).await {
         Ok(controller) => controller,
@@ -37,7 +37,7 @@ pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
     }
 }
 
-/// In mode `standalone`, the controller must be silent or write no pools and Egresses.
+/// In mode `standalone`, the controller must be stopped, or write no pools and Egresses.
 async fn writes_nothing(client: &Client, controller: &AntreaController) -> Finding {
     let heartbeat = controller.heartbeat;
     if !controller.is_at_work() {
@@ -95,7 +95,7 @@ fn has_ipam(config: Result<AntreaConfig, ConfigError>) -> Finding {
         Ok(config) => config,
         Err(why) => return Finding::unknown(about, &why.to_string()),
     };
-    // Antrea's releases so far have it off unless it, or all features of its stage, are turned on.
+    // In all Antrea releases so far the gate is off, unless it or `AllAlpha` is enabled.
     let has_it = |it: &Component| it.has("AntreaIPAM").or(it.has("AllAlpha")) == Some(true);
     let components = [(CONTROLLER, &config.controller), (AGENTS, &config.agents)];
     let without: Vec<_> = components.iter().filter(|(_, it)| !has_it(it)).map(|(name, _)| *name).collect();

@@ -7,8 +7,8 @@ use kube::{Api, Client, ResourceExt};
 
 use super::finding::Finding;
 
-/// Looks at the API groups that others than the API server serve. While one is not served, no Namespace can be deleted,
-/// so the Pods and StatefulSets in it keep their addresses.
+/// Checks the aggregated APIs. While one is unavailable, no Namespace can be deleted, so the Pods and StatefulSets in
+/// it keep their addresses.
 pub async fn check(client: &Client) -> Vec<Finding> {
     let about = "APIServices";
     let services = match answered(Api::<APIService>::all(client.clone()).list(&ListParams::default())).await {

@@ -15,7 +15,7 @@ use super::rights;
 const FILE: &str = "deploy/options/egress-gateway/bgp.yaml";
 const MANIFEST: &str = include_str!("../../../deploy/options/egress-gateway/bgp.yaml");
 
-/// Nothing without the Egress gateway.
+/// Checks the CRD and the permissions. Returns nothing without the Egress gateway.
 pub async fn check(client: &Client, plan: &Plan) -> Vec<Check> {
     if !plan.egress_gateway {
         return Vec::new();

@@ -6,7 +6,7 @@ use super::finding::Finding;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Check {
-    /// What was found, and the remedy.
+    /// The result, and its remedy.
     pub finding: Finding,
     /// Whether the install needs the remedy. If not, the finding is a warning.
     pub required: bool,

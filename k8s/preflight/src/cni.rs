@@ -22,7 +22,7 @@ struct Requirements {
     settings: Vec<Finding>,
 }
 
-/// Looks at Cilium, Calico and kube-router. `required`: whether the Egress gateway is to be installed.
+/// Checks Cilium, Calico and kube-router. `required`: whether the Egress gateway is to be installed.
 pub async fn check(client: &Client, required: bool) -> Vec<Check> {
     let found = tokio::join!(check_cilium(client), Box::pin(check_calico(client)), check_kube_router(client));
     let (mut checks, mut settings) = (Vec::new(), Vec::new());
@@ -129,7 +129,7 @@ async fn check_calico(client: &Client) -> Result<Requirements, RequestError> {
         list_calico_objects(client, "IPPool"),
         find_daemon_set(client, "calico-node"),
     )?;
-    // The variable outranks the objects.
+    // The environment variable overrides the objects.
     let ebpf = match node.as_ref().and_then(|it| read_variable(it, "FELIX_BPFENABLED")).map(str::to_lowercase) {
         Some(value) => ["true", "1", "yes", "y", "t"].contains(&&*value).then(|| "FELIX_BPFENABLED".to_owned()),
         None => (configs.iter().find(|it| it.data["spec"]["bpfEnabled"] == true))

@@ -8,10 +8,10 @@ use kube::{Api, Client, ResourceExt};
 
 use super::finding::Finding;
 
-/// The only version that Holdfast's definitions have.
+/// The only version of Holdfast's CRDs.
 const VERSION: &str = "v1beta1";
 
-/// Looks at each definition. `installs_crds`: whether the install creates those that are missing.
+/// Checks each required CRD. `installs_crds`: whether the install creates missing ones.
 pub async fn check(client: &Client, mode: Mode, installs_crds: bool) -> Vec<Finding> {
     let definitions = Api::<CustomResourceDefinition>::all(client.clone());
     let mut findings = Vec::new();

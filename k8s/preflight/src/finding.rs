@@ -2,31 +2,31 @@
 
 use serde::Serialize;
 
-/// What was found about one thing.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// What it is about.
+    /// The subject of the check.
     pub about: String,
-    /// What was found.
+    /// The observed state.
     pub found: String,
-    /// What to do, as a sentence or as commands of a shell. `None` if it is as it must be.
+    /// The remedy, as a sentence or as shell commands. `None` if the check passed.
     pub todo: Option<String>,
 }
 
 impl Finding {
-    /// Something that is as it must be.
+    /// A check that passed.
     pub fn fit(about: impl Into<String>, found: impl Into<String>) -> Finding {
         Finding { about: about.into(), found: found.into(), todo: None }
     }
 
-    /// Something that must be put right.
+    /// A check that failed, with its remedy.
     pub fn unfit(about: impl Into<String>, found: impl Into<String>, todo: impl Into<String>) -> Finding {
         Finding { about: about.into(), found: found.into(), todo: Some(todo.into()) }
     }
 
-    /// Something that could not be read.
+    /// A check whose subject could not be read.
     pub fn unknown(about: impl Into<String>, error: &str) -> Finding {
-        // An error of the API server is described with its status code.
+        // The message of an API server error contains its status code.
         let todo = if error.split([' ', ':']).any(|word| word == "403") {
             "use a kubeconfig with RBAC permission to read it"
         } else {

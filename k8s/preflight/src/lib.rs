@@ -41,12 +41,12 @@ pub use check::Check;
 pub use finding::Finding;
 pub use plan::{Plan, Storage};
 
-/// Checks what the mode needs of the Kubernetes API. `cluster`: the ID of the controller that may serve it already.
+/// Checks the mode's requirements on the Kubernetes API. `cluster`: the ID of a Raft cluster that may already serve it.
 pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Vec<Finding> {
     Box::pin(api(client, mode, cluster, false)).await
 }
 
-/// Checks the same as [`preflight`], and then what the install of `plan` needs of the cluster.
+/// Runs the checks of [`preflight`], and checks the requirements of the install that `plan` describes.
 ///
 /// With a `cluster` the replicas run already, so storage and scheduling can only be warnings.
 pub async fn predict(client: &Client, mode: Mode, cluster: Option<&str>, plan: &Plan) -> Vec<Check> {

@@ -12,26 +12,26 @@ use super::plan::{Plan, Storage};
 
 /// The oldest Linux that the Egress gateway supports. Its fence needs the netdev egress hook, which 5.15 lacks.
 const GATEWAY_KERNEL: (u32, u32) = (5, 18);
-/// The build of RHEL 9.4's kernel. That of 9.2 has the hook, but not the fixes to nftables that `egress/FENCING.md` needs.
+/// The kernel build of RHEL 9.4. That of 9.2 has the hook, but not the nftables fixes that `egress/FENCING.md` needs.
 const GATEWAY_RHEL_9_BUILD: u32 = 427;
 /// The first containerd that runs networks of `cniVersion` 1.0.0, and the first that runs 1.1.0.
 const CONTAINERD_CNI_1_0: (u32, u32) = (1, 6);
 const CONTAINERD_CNI_1_1: (u32, u32) = (2, 0);
 /// The taints of a Node without a Pod network, which `hostNetwork` tolerates.
 const NO_NETWORK: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/network-unavailable"];
-/// The most Nodes or versions that one finding names.
+/// The maximum number of Nodes or versions in one finding.
 const NAMED_MAX: usize = 5;
 
-/// What is kept of a Node.
+/// The facts about a Node that the checks need.
 struct Summary {
     name: String,
-    /// Why no replica can be scheduled there.
+    /// The reason why no replica can be scheduled there.
     obstacle: Option<String>,
     /// Its versions, if an agent would run there.
     system: Option<NodeSystemInfo>,
 }
 
-/// Looks at every Node. `is_new`: whether the replicas have yet to be scheduled.
+/// Checks every Node. `is_new`: whether the replicas have yet to be scheduled.
 pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
     let summary = |node: &Node| {
         let system = node.status.as_ref().and_then(|status| status.node_info.clone());

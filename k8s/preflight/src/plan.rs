@@ -11,7 +11,7 @@ pub struct Plan {
     pub installs_crds: bool,
     /// `replicas`
     pub replicas: usize,
-    /// Where the replicas' volumes come from.
+    /// The source of the replicas' volumes.
     pub storage: Storage,
     /// `hostNetwork`: the replicas tolerate Nodes that have no Pod network yet.
     pub host_network: bool,
@@ -27,7 +27,7 @@ pub struct Plan {
     pub egress_gateway: bool,
 }
 
-/// Where the replicas' volumes come from.
+/// The source of the replicas' volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Storage {
     /// The cluster's default class.
@@ -39,7 +39,7 @@ pub enum Storage {
 }
 
 impl Default for Plan {
-    /// What `kubectl apply -k deploy` installs.
+    /// The settings of `kubectl apply -k deploy`.
     fn default() -> Plan {
         Plan {
             installs_crds: false,

@@ -13,12 +13,11 @@ use super::finding::Finding;
 
 const STANDALONE: &str = include_str!("../../../deploy/standalone/rbac.yaml");
 const ANTREA: &str = include_str!("../../../deploy/antrea/rbac.yaml");
-/// How many questions wait for their answers at a time.
 const AT_A_TIME: usize = 8;
-/// The most missing rights that are named.
+/// The maximum number of missing permissions in a finding.
 const NAMED_MAX: usize = 8;
 
-/// Asks for each right that the mode needs whether this account has it.
+/// Checks that this account has every permission that the mode needs.
 pub async fn check(client: &Client, mode: Mode) -> Finding {
     let file = match mode {
         Mode::Standalone => "deploy/standalone/rbac.yaml",
@@ -27,7 +26,7 @@ pub async fn check(client: &Client, mode: Mode) -> Finding {
     ask(client, "rights of this account", needed(mode), file).await
 }
 
-/// Asks for each of these rights, which `file` grants.
+/// Checks these permissions with `SelfSubjectAccessReview` requests. `file` is the manifest that grants them.
 pub async fn ask(client: &Client, about: &str, needed: Vec<ResourceAttributes>, file: &str) -> Finding {
     let total = needed.len();
     let asked = stream::iter(needed).map(|right| async move { Ok((is_granted(client, &right).await?, right)) });
@@ -55,7 +54,7 @@ async fn is_granted(client: &Client, right: &ResourceAttributes) -> Result<bool,
     Ok(answer.status.is_some_and(|status| status.allowed))
 }
 
-/// The rights that the mode's manifest grants.
+/// The permissions that the mode's manifest grants.
 fn needed(mode: Mode) -> Vec<ResourceAttributes> {
     let manifest = match mode {
         Mode::Standalone => STANDALONE,
@@ -64,7 +63,7 @@ fn needed(mode: Mode) -> Vec<ResourceAttributes> {
     granted(manifest, "ClusterRole")
 }
 
-/// The rights of a manifest's first `ClusterRole` or `Role`.
+/// The permissions of a manifest's first `ClusterRole` or `Role`.
 pub fn granted(manifest: &str, kind: &str) -> Vec<ResourceAttributes> {
     let objects: Vec<Value> = serde_saphyr::from_multiple(manifest).expect("a test reads our own manifest");
     let role = objects.into_iter().find(|object| object["kind"] == kind).unwrap_or_default();
@@ -96,7 +95,7 @@ fn of_rule(rule: &PolicyRule) -> Vec<ResourceAttributes> {
     rights
 }
 
-/// A right for people: `update ippools/status`.
+/// Formats a permission such as `update ippools/status`.
 fn text(right: &ResourceAttributes) -> String {
     let verb = right.verb.as_deref().unwrap_or_default();
     let resource = right.resource.as_deref().unwrap_or_default();
@@ -106,7 +105,7 @@ fn text(right: &ResourceAttributes) -> String {
 }
 
 #[test]
-fn the_rights_are_those_of_the_manifests() {
+fn the_required_permissions_come_from_the_manifests() {
     let texts = |mode| needed(mode).iter().map(text).collect::<Vec<_>>();
     let (standalone, antrea) = (texts(Mode::Standalone), texts(Mode::Antrea));
     for right in

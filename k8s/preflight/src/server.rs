@@ -9,11 +9,10 @@ use super::check::Check;
 use super::finding::Finding;
 use crate::group_lease::{NAME, NAMESPACE, serving};
 
-/// The oldest Kubernetes that is supported: the minor version of 1. Older ones refuse the CRDs, whose validation rules
-/// use CEL's `ip` and `cidr`.
+/// The oldest supported Kubernetes 1.x. Older ones reject the CRDs, whose validation rules use CEL's `ip` and `cidr`.
 const OLDEST: u32 = 31;
 
-/// The version of the API server.
+/// Checks the version of the API server.
 pub async fn version(client: &Client) -> Finding {
     let about = "Kubernetes";
     let version = match answered(client.apiserver_version()).await {
@@ -45,7 +44,7 @@ pub async fn service_cidrs(client: &Client) -> Option<Check> {
     })
 }
 
-/// Whether another Raft cluster watches this API server.
+/// Checks that no other Raft cluster holds the Lease.
 pub async fn group(client: &Client, cluster: Option<&str>) -> Finding {
     let about = format!("Lease {NAMESPACE}/{NAME}");
     match serving(client, |_| ()).await {

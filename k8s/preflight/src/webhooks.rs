@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::finding::Finding;
 
-/// The kinds of configurations of webhooks, with their plurals.
+/// The kinds of webhook configurations, with their plurals.
 const KINDS: [(&str, &str); 2] = [
     ("ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
     ("MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
@@ -27,13 +27,13 @@ struct Webhook {
     client_config: ClientConfig,
     #[serde(default)]
     rules: Vec<Rule>,
-    /// `Fail` if it is not given.
+    /// Defaults to `Fail`.
     failure_policy: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
 struct ClientConfig {
-    /// Not given if the webhook has a URL.
+    /// Absent if the webhook has a URL.
     service: Option<Service>,
 }
 
@@ -64,7 +64,7 @@ impl Rule {
     }
 }
 
-/// Looks at every webhook that is asked about pools or Egresses.
+/// Checks every webhook that matches pools or Egresses.
 pub async fn check(client: &Client, mode: Mode) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (kind, plural) in KINDS {
@@ -96,7 +96,7 @@ enum ListError {
     Malformed(String, #[source] serde_json::Error),
 }
 
-/// The webhooks of a kind that are asked about pools or Egresses, each with its configuration as kubectl names it.
+/// Lists the webhooks of a kind that match pools or Egresses, each with the kubectl name of its configuration.
 async fn asked(client: &Client, kind: &str, plural: &str) -> Result<Vec<(String, Webhook)>, ListError> {
     let group = GroupVersionKind::gvk("admissionregistration.k8s.io", "v1", kind);
     let all = Api::<DynamicObject>::all_with(client.clone(), &ApiResource::from_gvk_with_plural(&group, plural));
@@ -118,7 +118,7 @@ async fn has_endpoints(client: &Client, service: &Service) -> Result<bool, Reque
     let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={}", service.name));
     let slices = answered(slices.list(&of_service)).await?;
     let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-    // An endpoint that does not say is ready.
+    // An endpoint without a `ready` condition counts as ready.
     Ok(endpoints.any(|it| it.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false)))
 }
 

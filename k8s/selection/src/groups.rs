@@ -13,7 +13,7 @@ use super::rules::{Rule, Rules};
 /// The Egresses that lose Pods, each with the older Egresses that get them.
 pub type Overlaps = BTreeMap<Name, BTreeSet<Name>>;
 
-/// Names a group.
+/// The key of a label group.
 #[derive(Debug, PartialEq, Eq)]
 pub struct GroupId {
     namespace: Name,
@@ -32,17 +32,17 @@ struct LabelGroup {
 
 #[derive(Debug, Default)]
 struct Namespace {
-    /// Its last known labels, which outlast it while it has Pods.
+    /// The last known labels. They are kept after the Namespace's deletion while it has Pods.
     labels: Option<Labels>,
     exists: bool,
     groups: HashMap<Arc<Labels>, LabelGroup>,
 }
 
-/// Gives verdicts, and keeps each distinct one once.
+/// Matches label sets against the rules, and interns the results.
 #[derive(Debug, Default)]
 struct Verdicts {
     rules: Rules,
-    /// Each by its candidates, and how many groups have it.
+    /// Each result by its candidates, with the number of groups that use it.
     uses: HashMap<Arc<[Candidate]>, (Arc<Precedence>, usize)>,
     overlaps_are_taken: bool,
 }
@@ -66,7 +66,7 @@ impl Verdicts {
         }
     }
 
-    /// Judges some groups of a Namespace again. Returns the Pods whose verdict has changed.
+    /// Matches the affected groups of a Namespace again. Returns the Pods whose result has changed.
     fn renew(&mut self, namespace: &mut Namespace, is_affected: impl Fn(&Labels) -> bool) -> Vec<Name> {
         let mut pods = Vec::new();
         for (labels, group) in namespace.groups.iter_mut().filter(|(labels, _)| is_affected(labels)) {
@@ -88,7 +88,7 @@ pub struct LabelGroups {
 }
 
 impl LabelGroups {
-    /// Puts a Pod into the group of its labels.
+    /// Adds a Pod to the group for its labels.
     pub fn join(&mut self, uid: Name, namespace: Name, labels: Labels) -> GroupId {
         let Namespace { labels: around, groups, .. } = self.namespaces.entry(namespace.clone()).or_default();
         let entry = groups.entry(Arc::new(labels));
@@ -98,7 +98,7 @@ impl LabelGroups {
         GroupId { namespace, labels }
     }
 
-    /// Takes a Pod out of a group.
+    /// Removes a Pod from a group.
     pub fn leave(&mut self, uid: &Name, id: &GroupId) {
         let Some(namespace) = self.namespaces.get_mut(&id.namespace) else { return };
         let Some(group) = namespace.groups.get_mut(&id.labels) else { return };
@@ -112,7 +112,7 @@ impl LabelGroups {
         }
     }
 
-    /// Notes the labels of a Namespace. Returns the Pods that may have another Egress.
+    /// Sets the labels of a Namespace. Returns the Pods whose Egress may have changed.
     pub fn put_namespace(&mut self, name: Name, labels: Labels) -> Vec<Name> {
         let namespace = self.namespaces.entry(name).or_default();
         namespace.exists = true;
@@ -123,7 +123,7 @@ impl LabelGroups {
         self.verdicts.renew(namespace, |_| true)
     }
 
-    /// Forgets a Namespace as soon as it has no Pods.
+    /// Removes a Namespace as soon as it has no Pods.
     pub fn delete_namespace(&mut self, name: &Name) {
         let Some(namespace) = self.namespaces.get_mut(name) else { return };
         namespace.exists = false;
@@ -132,7 +132,7 @@ impl LabelGroups {
         }
     }
 
-    /// Replaces the rules of an Egress. Returns the Pods that may have another Egress.
+    /// Replaces the rules of an Egress. Returns the Pods whose Egress may have changed.
     pub fn put_egress(&mut self, name: &Name, rules: Vec<Rule>) -> Vec<Name> {
         let mut pods = Vec::new();
         for rule in self.verdicts.rules.put(name, rules) {
@@ -161,7 +161,7 @@ impl LabelGroups {
         self.namespaces.get(&id.namespace)?.groups.get(&id.labels)?.verdict.as_deref()
     }
 
-    /// All overlaps, unless they are known to be those of the last call.
+    /// Returns all overlaps, or `None` if they are known to be unchanged since the last call.
     pub fn take_overlaps(&mut self) -> Option<Overlaps> {
         if std::mem::replace(&mut self.verdicts.overlaps_are_taken, true) {
             return None;

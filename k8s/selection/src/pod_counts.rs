@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_statemachine::Name;
 
-/// An unfinished Pod that an Egress selects.
+/// A non-terminated Pod that an Egress selects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelectedPod {
     /// The Egresses that apply to it for any destination.
@@ -17,16 +17,16 @@ pub struct SelectedPod {
 /// The counts, and which of them may have changed. A Pod that no Egress selects has no entry.
 #[derive(Debug, Default)]
 pub struct PodCounts {
-    /// By UID.
+    /// Keyed by Pod UID.
     pods: HashMap<Name, SelectedPod>,
     by_egress: Counter,
     by_node: Counter,
-    /// The sum of all changes of awaiting Nodes that were taken.
+    /// The Nodes that await a Pod's address, as of the last `take_awaiting_changes`.
     awaiting: BTreeSet<Name>,
 }
 
 impl PodCounts {
-    /// Replaces what a Pod adds to the counts.
+    /// Replaces a Pod's contribution to the counts.
     pub fn put(&mut self, uid: &Name, now: Option<SelectedPod>) {
         if self.pods.get(uid) == now.as_ref() {
             return;
@@ -50,7 +50,7 @@ impl PodCounts {
         self.by_egress.take()
     }
 
-    /// The Nodes that have begun or ceased to await a Pod since the last call.
+    /// Returns the Nodes that have started or stopped awaiting a Pod's address since the last call.
     pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
         let nodes = self.by_node.take().into_iter().map(|(node, count)| (node, count > 0));
         let changed = |(node, awaits): &(Name, bool)| {
@@ -59,7 +59,7 @@ impl PodCounts {
         nodes.filter(changed).collect()
     }
 
-    /// The sum of all changes of awaiting Nodes that were taken.
+    /// All Nodes that await a Pod's address, as of the last [`PodCounts::take_awaited`].
     pub fn whole_awaited(&self) -> Vec<(Name, bool)> {
         self.awaiting.iter().map(|node| (node.clone(), true)).collect()
     }

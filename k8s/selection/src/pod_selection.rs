@@ -9,7 +9,7 @@ use holdfast_statemachine::command::{Labels, Selector};
 use super::precedence::{Candidate, Precedence};
 use super::rules::{Rule, Rules};
 
-/// The most Egresses that an explanation lists. A cluster may have thousands.
+/// The maximum number of Egresses in an explanation. A cluster may have thousands.
 const LISTED_MAX: usize = 5;
 
 /// The Egress of one Pod, and the reason.
@@ -19,14 +19,14 @@ pub struct PodSelection {
     pub node: Name,
     /// Its own addresses, ascending. A hostNetwork Pod has none.
     pub addresses: Vec<IpAddr>,
-    /// The oldest Egress that applies to it for any destination. The ledger may not have it, because it is new or refused.
+    /// The oldest Egress that applies to it for any destination. The ledger may lack it if it is new or rejected.
     pub egress: Option<Name>,
-    /// One or two sentences, for people.
+    /// A human-readable explanation of one or two sentences.
     pub why: String,
 }
 
 impl PodSelection {
-    /// That of a hostNetwork Pod.
+    /// The explanation for a hostNetwork Pod.
     pub fn of_host_network(node: Name) -> PodSelection {
         let why = "No Egress selects it: hostNetwork Pods use their Node's addresses.".to_owned();
         PodSelection { node, addresses: Vec::new(), egress: None, why }
@@ -40,7 +40,7 @@ pub struct PodLabels<'a> {
     pub namespace: &'a Name,
     /// The labels of that Namespace, if they are known.
     pub of_namespace: Option<&'a Labels>,
-    /// Its own.
+    /// The Pod's own labels.
     pub own: &'a Labels,
 }
 
@@ -105,7 +105,6 @@ fn unselected(rules: &Rules, selectorless: &BTreeSet<Name>, pod: PodLabels, name
     )
 }
 
-/// How many requirements of a rule are not met.
 fn distance(rule: &Rule, namespace: &Labels, pod: &Labels) -> usize {
     unmet(&rule.namespaces, namespace) + unmet(&rule.pods, pod)
 }
@@ -130,7 +129,7 @@ fn labels(labels: &Labels) -> String {
     if pairs.is_empty() { "no labels".to_owned() } else { format!("the labels {}", pairs.join(",")) }
 }
 
-/// The first of `total` items, and how many are left out.
+/// Joins the first few of `total` items, and appends the number of omitted ones.
 fn listed(items: impl Iterator<Item = String>, total: usize, separator: &str) -> String {
     let more = (total > LISTED_MAX).then(|| format!("and {} more", total - LISTED_MAX));
     items.take(LISTED_MAX).chain(more).collect::<Vec<_>>().join(separator)

@@ -29,7 +29,7 @@ pub type ByDestination = Arc<[(Option<Name>, Vec<IpNet>)]>;
 /// The Egresses of one IP family of a Pod.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Winners {
-    /// For all destinations but the following.
+    /// The Egress for all destinations that `by_destination` does not list.
     pub default: Option<Name>,
     pub by_destination: ByDestination,
 }
@@ -37,7 +37,7 @@ pub struct Winners {
 /// The result for one list of candidates.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Precedence {
-    /// The accepted ones come first, and among equals the oldest.
+    /// Accepted versions first, then by age, oldest first.
     pub candidates: Arc<[Candidate]>,
     /// For IPv4 and IPv6.
     families: [Winners; 2],
@@ -47,7 +47,7 @@ pub struct Precedence {
     pub overlaps: BTreeSet<(Name, Name)>,
 }
 
-/// The positions of the candidates that name one CIDR, ascending.
+/// The ascending indexes of the candidates that include or exclude one CIDR.
 #[derive(Default)]
 struct Mentions {
     named_by: Vec<usize>,
@@ -68,7 +68,7 @@ impl Precedence {
         let (mut winning, mut overlaps) = (BTreeSet::<&Name>::new(), BTreeSet::new());
         let families = everywhere().map(|root| {
             let (mut default, mut by_destination) = (None, BTreeMap::<Option<Name>, Vec<IpNet>>::new());
-            // A CIDR sorts right before those inside it, so these are the ones around the current one.
+            // A CIDR sorts right before those inside it, so this stack holds the CIDRs that enclose the current one.
             let mut around: Vec<(&IpNet, &Mentions, Option<&Name>)> = Vec::new();
             for (cidr, mentions) in cidrs.iter().filter(|(cidr, _)| root.contains(*cidr)) {
                 around.retain(|(outer, ..)| outer.contains(cidr));

@@ -17,11 +17,11 @@ pub struct Rule {
     pub created: CreationKey,
     /// Whether this is the ledger's version. Any other version gets only traffic that would otherwise have no Egress.
     pub is_accepted: bool,
-    /// What the labels of a Pod's Namespace must satisfy.
+    /// The selector for the labels of a Pod's Namespace.
     pub namespaces: Selector,
-    /// What the Pod's own labels must satisfy.
+    /// The selector for the Pod's labels.
     pub pods: Selector,
-    /// Which of their traffic it is for.
+    /// The destinations and the balancing mode.
     pub steering: Arc<Steering>,
 }
 
@@ -90,7 +90,7 @@ impl Rules {
         changed
     }
 
-    /// The versions that select a Pod: those of the ledger and then the others, each with the oldest first.
+    /// Returns the Egress versions that select a Pod: accepted versions first, then by age, oldest first.
     pub fn selecting(&self, namespace: &Labels, pod: &Labels) -> Arc<[Candidate]> {
         let anchors = anchors(namespace, pod).chain([Anchor::Anywhere]);
         let candidates = anchors.filter_map(|anchor| self.by_anchor.get(&anchor)).flatten();

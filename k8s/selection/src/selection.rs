@@ -13,24 +13,24 @@ use super::pod_selection::{PodSelection, explain};
 use super::precedence::{ByDestination, Winners};
 use super::rules::Rule;
 
-/// What is known of one address of a Pod.
+/// The Pod and the Egresses of one Pod IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodAddress {
     /// The Pod's Node.
     pub node: Name,
     /// The UID by which the container runtime knows the Pod.
     pub uid: Name,
-    /// The Egress for all destinations but the following. The ledger may not have it, because it is new or refused.
+    /// The Egress for destinations not in `by_destination`. The ledger may lack it, because it is new or rejected.
     pub egress: Option<Name>,
     /// The destinations that have another Egress, or none.
     pub by_destination: ByDestination,
     /// Whether the Pod was deleted before this leader could read its labels. Then its Egresses are unknown.
     pub is_orphan: bool,
-    /// Its Namespace and its name, if the API server has shown it.
+    /// The Pod's Namespace and name, if the watch has reported the Pod.
     pub name: Option<(Name, Name)>,
 }
 
-/// A Pod that has a Node and a network of its own.
+/// A scheduled Pod that does not use the host network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningPod {
     /// The UID by which the ledger knows it.
@@ -45,9 +45,9 @@ pub struct RunningPod {
     pub addresses: Vec<IpAddr>,
     /// Whether its kubelet is about to create a sandbox, which may get other addresses.
     pub needs_sandbox: bool,
-    /// Whether its deletion was asked for.
+    /// Whether it has a `deletionTimestamp`.
     pub is_terminating: bool,
-    /// When it was created, in seconds since the Unix epoch.
+    /// The creation time, in seconds since the Unix epoch.
     pub created: i64,
 }
 
@@ -59,21 +59,21 @@ struct Member {
     is_deleted: bool,
 }
 
-/// An index from the addresses of Pods to their Egresses. Objects may arrive in any order: an address is named once the
-/// labels of its Pod and of that Pod's Namespace are known.
+/// An index from Pod IPs to Egresses. Objects may arrive in any order: an address is published once the labels of its
+/// Pod and of that Pod's Namespace are known.
 #[derive(Debug, Default)]
 pub struct Selection {
     groups: LabelGroups,
-    /// By UID.
+    /// Keyed by Pod UID.
     members: HashMap<Name, Member>,
-    /// The Pods whose status shows an address. A kubelet that is late may show one that has passed to another Pod.
+    /// The addresses in Pod statuses, with the Pod's UID. A lagging kubelet may report one that another Pod now has.
     claims: BTreeSet<(IpAddr, Name)>,
     /// The Pod to which an address is attached, and the reverse.
     attached: HashMap<IpAddr, Name>,
     attached_to: BTreeSet<(Name, IpAddr)>,
     /// The Node of each attachment whose Pod the first list did not have.
     orphans: HashMap<IpAddr, Name>,
-    /// The sum of all changes that were taken, and the addresses for which it may be out of date.
+    /// The published addresses as of the last `take_changes`, and the ones that may be out of date.
     named: BTreeMap<IpAddr, PodAddress>,
     dirty: BTreeSet<IpAddr>,
     counts: PodCounts,
@@ -88,19 +88,19 @@ impl Selection {
         }
     }
 
-    /// Notes the labels of a Namespace.
+    /// Sets the labels of a Namespace.
     pub fn put_namespace(&mut self, name: Name, labels: Labels) {
         for uid in self.groups.put_namespace(name, labels) {
             self.touch(&uid);
         }
     }
 
-    /// Notes that a Namespace is gone. Its labels count while Pods of it are left.
+    /// Removes a Namespace. Its labels still apply to its remaining Pods.
     pub fn delete_namespace(&mut self, name: &Name) {
         self.groups.delete_namespace(name);
     }
 
-    /// Notes a version of a Pod.
+    /// Adds or updates a Pod.
     pub fn put_pod(&mut self, pod: RunningPod, labels: Labels) {
         let uid = pod.uid.clone();
         self.end_claims(&uid);
@@ -113,7 +113,7 @@ impl Selection {
         self.touch(&uid);
     }
 
-    /// Notes that a Pod is deleted or has finished. It may still send, so it keeps the addresses of its attachments.
+    /// Removes a deleted or terminated Pod. It may still send traffic, so it keeps the addresses of its attachments.
     pub fn delete_pod(&mut self, uid: &Name) {
         self.end_claims(uid);
         self.counts.put(uid, None);
@@ -126,7 +126,7 @@ impl Selection {
         }
     }
 
-    /// Notes the UID of the Pod to which an address is attached, or that there is none.
+    /// Sets or clears the UID of the Pod to which an address is attached.
     pub fn put_attachment(&mut self, address: IpAddr, uid: Option<Name>) {
         if self.attached.get(&address) == uid.as_ref() {
             return;
@@ -147,14 +147,14 @@ impl Selection {
         }
     }
 
-    /// Names the attached addresses whose Pods are unknown although all are listed. Their containers may still run.
+    /// Marks the attached addresses whose Pods are missing from the complete list. Their containers may still run.
     pub fn find_orphans(&mut self, node_of: impl Fn(IpAddr) -> Option<Name>) {
         let unknown = self.attached.iter().filter(|(_, uid)| !self.members.contains_key(*uid));
         self.orphans = unknown.filter_map(|(address, _)| Some((*address, node_of(*address)?))).collect();
         self.dirty.extend(self.orphans.keys());
     }
 
-    /// What has changed since the last call, by ascending address. An address with `None` is no longer named.
+    /// Returns the changes since the last call, by ascending address. `None` marks a removed address.
     pub fn take_changes(&mut self) -> Vec<(IpAddr, Option<PodAddress>)> {
         let mut changes = Vec::new();
         for address in std::mem::take(&mut self.dirty) {
@@ -170,22 +170,23 @@ impl Selection {
         changes
     }
 
-    /// The sum of all changes that were taken.
+    /// A snapshot of all addresses, as of the last [`Selection::take_changes`].
     pub fn whole(&self) -> Vec<(IpAddr, Option<PodAddress>)> {
         self.named.iter().map(|(address, pod)| (*address, Some(pod.clone()))).collect()
     }
 
-    /// The Nodes that have begun or ceased to await a selected Pod's first address since the last call.
+    /// Returns the Nodes that have started or stopped awaiting a selected Pod's first address since the last call.
     pub fn take_awaited(&mut self) -> Vec<(Name, bool)> {
         self.counts.take_awaited()
     }
 
-    /// The sum of all changes of awaiting Nodes that were taken.
+    /// All Nodes that await a selected Pod's address, as of the last [`Selection::take_awaited`].
     pub fn whole_awaited(&self) -> Vec<(Name, bool)> {
         self.counts.whole_awaited()
     }
 
-    /// The Egresses whose number of unfinished Pods may have changed since the last call. One with `None` has no rules.
+    /// Returns the counts of non-terminated Pods that may have changed since the last call. `None` marks an Egress
+    /// without rules.
     pub fn take_selected(&mut self) -> Vec<(Name, Option<u32>)> {
         let counted = |(egress, count): (Name, u32)| {
             let count = self.groups.rules().has(&egress).then_some(count);
@@ -194,7 +195,7 @@ impl Selection {
         self.counts.take_selected().into_iter().map(counted).collect()
     }
 
-    /// Explains an unfinished Pod, by a scan of all. `selectorless` are the Egresses that have no valid selector.
+    /// Explains a non-terminated Pod, by a linear scan. `selectorless` are the Egresses that have no valid selector.
     pub fn explain(&self, namespace: &Name, name: &Name, selectorless: &BTreeSet<Name>) -> Option<PodSelection> {
         let is_named = |it: &&Member| !it.is_deleted && it.pod.name == *name && it.pod.namespace == *namespace;
         let Member { pod, group, .. } = self.members.values().find(is_named)?;
@@ -204,7 +205,7 @@ impl Selection {
         Some(PodSelection { node: pod.node.clone(), addresses, egress, why })
     }
 
-    /// All overlaps, unless they are known to be those of the last call.
+    /// Returns all overlaps, or `None` if they are known to be unchanged since the last call.
     pub fn take_overlaps(&mut self) -> Option<Overlaps> {
         self.groups.take_overlaps()
     }
@@ -240,7 +241,7 @@ impl Selection {
         }
     }
 
-    /// Of the Pods whose status shows an address, one that is not terminating has it, and then the newest.
+    /// Among the Pods whose status reports an address, prefers one that is not terminating, and then the newest.
     fn claimant(&self, address: IpAddr) -> Option<&Name> {
         let claims = self.claims.range((address, Name::default())..).take_while(|(of, _)| *of == address);
         let pods = claims.filter_map(|(_, uid)| Some(&self.members.get(uid)?.pod));

@@ -8,10 +8,10 @@ use serde::de::DeserializeOwned;
 
 use super::user::{AUDIENCE, TokenUser};
 
-/// How far the clocks of a replica and the API server may differ. The API server allows the same.
+/// The allowed clock skew between a replica and the API server. The API server allows the same.
 const LEEWAY_SECONDS: i64 = 60;
 
-/// A token that is bound to a Node. Nothing in it counts before its signature is checked.
+/// A token that is bound to a Node. Nothing in it may be trusted before its signature is verified.
 pub struct Jwt<'a> {
     /// The text that was signed.
     pub signed: &'a str,
@@ -64,19 +64,19 @@ struct Node {
 }
 
 impl<'a> Jwt<'a> {
-    /// Reads a token. `None` if it is of another form, or names no Node.
+    /// Parses a token. `None` if it is not a JWT that names a Node.
     pub fn read(token: &'a str) -> Option<Jwt<'a>> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         Some(Jwt { signed, signature, header: decode(header)?, claims: decode(claims)? })
     }
 
-    /// Who has issued it.
+    /// The `iss` claim.
     pub fn issuer(&self) -> &str {
         &self.claims.iss
     }
 
-    /// The id of the key that has signed it.
+    /// The ID of the signing key.
     pub fn key_id(&self) -> &str {
         &self.header.kid
     }
@@ -98,7 +98,7 @@ impl<'a> Jwt<'a> {
         }
     }
 
-    /// Why it does not count here at this time, whoever has signed it.
+    /// The reason why the audience or validity period rules the token out. The signature is not checked.
     pub fn refusal(&self, now: Timestamp) -> Option<&'static str> {
         let is_meant = match &self.claims.aud {
             Audience::One(audience) => audience == AUDIENCE,
@@ -116,7 +116,7 @@ impl<'a> Jwt<'a> {
     }
 }
 
-/// Reads the header or the claims of a token.
+/// Decodes the header or the claims of a token.
 pub(super) fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }

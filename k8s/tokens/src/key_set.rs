@@ -31,7 +31,7 @@ pub struct KeySet {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(tag = "alg")]
 pub enum Key {
-    /// A key of RSA, with modulus and exponent.
+    /// An RSA key, with modulus and exponent.
     #[serde(rename = "RS256")]
     Rsa { kid: String, n: String, e: String },
     /// A point on the curve P-256.
@@ -40,7 +40,7 @@ pub enum Key {
 }
 
 impl KeySet {
-    /// Asks the API server. Keys of other algorithms are left out.
+    /// Fetches the keys from the API server. Keys of other algorithms are skipped.
     pub async fn fetch(client: &Client) -> Result<KeySet, FailedRequest> {
         #[derive(Deserialize)]
         struct Discovery {
@@ -87,7 +87,7 @@ impl Key {
         }
     }
 
-    /// Checks that a signature in base64 is that of this key for a text.
+    /// Verifies a base64 signature of a text.
     pub fn verify(&self, signed: &str, signature: &str) -> Result<(), Unspecified> {
         let signature = bytes(signature)?;
         match self {
@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    // ring cannot make keys of RSA. These are from `openssl genrsa` and `openssl dgst -sha256 -sign`.
+    // ring cannot generate RSA keys. These are from `openssl genrsa` and `openssl dgst -sha256 -sign`.
     const MODULUS: &str = "\
         1JEj9_lUOJZ7c_HezptBJCeXyc67GAdYnb_vukjnH4W65pYhshPq6Zg1ToS9CR-Z-pUk5TJvDasIiCyU6rX00eT-0LpCvcnm-FLe\
         wjBPdNFJsOAJmndCFRTa-S3Wa0QkCcrdj9k__L_JKdZefsBUJCIxUt2xrs8enThqlsmn60IuFaSQlaI7Ivlw7-mVsyxMcmb0N993\
@@ -131,7 +131,7 @@ mod tests {
         yAQEZJsMpA-7cUgwncCHiOH_6MoAXtC_pCFIqdnRww";
 
     #[test]
-    fn a_signature_of_rsa_counts_for_its_text_alone() {
+    fn an_rsa_signature_verifies_only_its_own_text() {
         let key = json!({"use": "sig", "kty": "RSA", "kid": "a", "alg": "RS256", "n": MODULUS, "e": "AQAB"});
         let key: Key = serde_json::from_value(key).expect("a key");
         assert_eq!(key.verify("signed", SIGNATURE), Ok(()));

@@ -21,21 +21,21 @@ use super::user::TokenUser;
 
 /// The file in the data directory that has the keys.
 const FILE: &str = "token-keys.json";
-/// How often the keys are fetched. A key that the API server has withdrawn counts for about this long.
+/// A key that the API server has withdrawn is still trusted for about this long.
 const REFRESH: Duration = Duration::from_mins(5);
-/// The shortest time between two fetches that succeed. Anybody who reaches a replica can name an unknown key.
+/// The minimum interval between two successful fetches. Any client that reaches a replica can name an unknown key.
 const REFRESH_MIN: Duration = Duration::from_secs(10);
-/// The most signatures that are remembered. This is several for each of 5,000 Nodes, and takes less than 4 MiB.
+/// The maximum number of cached verifications. This is several for each of 5,000 Nodes, and takes less than 4 MiB.
 const VERIFIED_MAX: usize = 32_768;
 
-/// What a replica can say of a token by itself.
+/// The result of verifying a token offline.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The API server has made it for this user. It may have been revoked since.
+    /// The API server issued the token for this user. It may have been revoked since.
     Accepted(TokenUser),
-    /// It does not count, for this reason.
+    /// The token is invalid, for this reason.
     Refused(&'static str),
-    /// The API server must be asked.
+    /// The token needs a `TokenReview`.
     Unknown,
 }
 
@@ -62,7 +62,7 @@ enum RefreshError {
 }
 
 impl NodeTokens {
-    /// Begins with the keys that a data directory has, if any.
+    /// Creates a verifier with the keys that are cached in the data directory, if any.
     pub fn new(client: Client, data_dir: &Path) -> NodeTokens {
         let file = data_dir.join(FILE);
         let keys = KeySet::load(&file).unwrap_or_else(|error| {
@@ -75,7 +75,7 @@ impl NodeTokens {
         NodeTokens { client, file, trusted, unknown_key: Notify::new() }
     }
 
-    /// Judges a token without waiting. It is unknown unless it names a Node and a user for whom `is_agent` holds.
+    /// Verifies a token without I/O. The result is unknown unless it names a Node and a user that passes `is_agent`.
     pub fn check(&self, token: &str, is_agent: impl FnOnce(&TokenUser) -> bool) -> Verdict {
         let Some(jwt) = Jwt::read(token) else { return Verdict::Unknown };
         let user = jwt.user();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_unknown_key_is_fetched_at_a_bounded_rate_and_a_withdrawn_one_counts_no_more() {
+    async fn an_unknown_key_is_fetched_at_a_bounded_rate_and_a_withdrawn_one_is_distrusted() {
         let (former, next) = (Signer::new("a"), Signer::new("b"));
         let (old, new) = (former.token(), next.token());
         let fixture = Fixture::new(&former);

@@ -17,21 +17,20 @@ use tokio::time::Instant;
 use super::jwt::decode;
 use super::user::{AUDIENCE, TokenUser};
 
-/// What the API server adds to the user of a token that was made for a Pod.
+/// The keys in `user.extra` of a token that is bound to a Pod.
 const NODE: &str = "authentication.kubernetes.io/node-name";
 const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 
-/// After this long the API server is asked again. A token may have been revoked.
+/// The age at which a cached review is repeated, because the token may have been revoked.
 const ASKED_AGAIN: Duration = Duration::from_mins(10);
-/// The most tokens that are remembered.
 const KNOWN_MAX: usize = 1_024;
-/// The most questions at the same time. Anybody who reaches a replica can send it tokens.
+/// Any client that reaches a replica can send it tokens.
 const AT_ONCE: usize = 8;
 
-/// Asks the API server who a token names, and remembers its answers.
+/// Authenticates tokens with the API server, and caches the results.
 ///
-/// While the API server is unreachable, an earlier answer counts until the token expires.
+/// While the API server is unreachable, a cached result is used until the token expires.
 pub struct Tokens {
     client: Client,
     known: Mutex<HashMap<String, Known>>,
@@ -47,7 +46,7 @@ struct Known {
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The tokens must not come into any log.
+        // The tokens must never be logged.
         f.debug_struct("Tokens").finish_non_exhaustive()
     }
 }
@@ -61,12 +60,12 @@ enum ReviewError {
 }
 
 impl Tokens {
-    /// Asks this API server.
+    /// Creates an authenticator with an empty cache.
     pub fn new(client: Client) -> Tokens {
         Tokens { client, known: Mutex::default(), questions: Semaphore::new(AT_ONCE) }
     }
 
-    /// Who a token names. `None` if the API server does not accept it. The error says why nobody knows.
+    /// Authenticates a token. `None` if the API server rejects it; an error if the review fails and nothing is cached.
     pub async fn user(&self, token: &str) -> Result<Option<TokenUser>, String> {
         let known = self.known.lock().get(token).filter(|known| Timestamp::now() < known.expires).cloned();
         if let Some(known) = known.as_ref().filter(|known| known.asked.elapsed() < ASKED_AGAIN) {
@@ -89,7 +88,7 @@ impl Tokens {
         }
     }
 
-    /// Makes the place of a token free for another.
+    /// Evicts a token from the cache.
     pub fn forget(&self, token: &str) {
         self.known.lock().remove(token);
     }
@@ -99,7 +98,7 @@ impl Tokens {
         let review = TokenReview { spec, ..TokenReview::default() };
         let reviews = Api::<TokenReview>::all(self.client.clone());
         let status = answered(reviews.create(&PostParams::default(), &review)).await?.status.unwrap_or_default();
-        // An API server that knows no audiences names none, and then the token may be meant for anybody.
+        // An API server without audience support returns none, and then the token may be intended for any service.
         let is_meant = status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE);
         if status.authenticated != Some(true) || !is_meant {
             return Ok(None);
@@ -123,7 +122,7 @@ impl Tokens {
     }
 }
 
-/// When a token expires, by its own claim. The API server has checked its signature.
+/// Reads the token's `exp` claim. The API server has verified its signature.
 fn expiry(token: &str) -> Option<Timestamp> {
     #[derive(Deserialize)]
     struct Claims {
@@ -145,10 +144,10 @@ mod tests {
 
     use super::*;
 
-    /// An API server whose answers can be changed, and that counts its questions.
+    /// A fake API server with a configurable response, which counts its requests.
     #[derive(Default)]
     struct Server {
-        /// The status of the answer. `None`: the API server is unreachable.
+        /// The status of the response. `None`: the API server is unreachable.
         status: Mutex<Option<Value>>,
         asked: AtomicUsize,
     }
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_counts_for_a_while_and_without_the_api_server_until_the_token_expires() {
+    async fn a_review_is_cached_for_its_ttl_and_during_an_outage_until_the_token_expires() {
         let server = Arc::new(Server::default());
         let (tokens, token) = (server.tokens(), token(3_600));
         server.say(Some(alice(AUDIENCE)));
@@ -208,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_answer_names_the_node_and_the_uids_of_node_and_pod() {
+    async fn a_review_yields_the_node_and_the_uids_of_node_and_pod() {
         let server = Arc::new(Server::default());
         let mut status = alice(AUDIENCE);
         status["user"]["extra"] = json!({NODE: ["n1"], NODE_UID: ["u1"], POD_UID: ["p1"]});
@@ -219,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_for_another_service_or_one_that_has_expired_is_not_remembered() {
+    async fn a_token_that_is_expired_or_for_another_audience_is_not_cached() {
         let server = Arc::new(Server::default());
         let tokens = server.tokens();
         server.say(Some(alice("another")));
@@ -233,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_token_takes_the_place_of_the_oldest() {
+    async fn a_new_token_evicts_the_oldest() {
         let server = Arc::new(Server::default());
         let (tokens, token) = (server.tokens(), token(3_600));
         server.say(Some(alice(AUDIENCE)));

@@ -1,19 +1,19 @@
 //! The user that a token authenticates.
 
-/// The audience that a token must be for, so that one that is meant for another service counts for nothing here.
+/// The required audience of a token, so that a token for another service is rejected.
 pub const AUDIENCE: &str = "holdfast";
 
-/// A user, as the API server names one.
+/// An authenticated Kubernetes user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenUser {
     /// The name. That of a ServiceAccount is `system:serviceaccount:NAMESPACE:NAME`.
     pub name: String,
     /// The groups that the user belongs to.
     pub groups: Vec<String>,
-    /// The Node of the Pod that the token was made for, if it was made for one.
+    /// The Node of the token's Pod, if the token is bound to a Pod.
     pub node: Option<String>,
-    /// The UID of that Node, if the Node existed when the token was made.
+    /// The UID of that Node, if the Node existed when the token was issued.
     pub node_uid: Option<String>,
-    /// The UID of the Pod that the token was made for, if it was made for one.
+    /// The UID of the token's Pod, if the token is bound to a Pod.
     pub pod_uid: Option<String>,
 }

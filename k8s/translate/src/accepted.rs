@@ -24,7 +24,7 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// What these tables have of an object with the same UID.
+    /// Looks up the values that the ledger holds for the object with the same UID.
     pub fn of(tables: &Tables, object: &Object) -> Accepted {
         let metadata = object.metadata();
         let mut accepted = Accepted::default();

@@ -27,63 +27,63 @@ use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
 
 use super::duration;
 
-/// Pools that Pods draw from.
+/// The pools that Pods allocate from.
 pub const POOLS: &str = "ipam.antrea.io/ippools";
 /// Fixed addresses.
 pub const FIXED: &str = "ipam.antrea.io/pod-ips";
-/// How many Egress addresses a Node may host.
+/// The maximum number of egress IPs that a Node may host.
 pub const CAPACITY: &str = "node.antrea.io/max-egress-ips";
-/// Addresses kept open behind a block.
+/// The number of addresses kept free after a block.
 pub const HEADROOM: &str = "holdfast.dev/headroom";
-/// Whether scattered addresses will do.
+/// Whether a contiguous block is required or only preferred.
 pub const CONTIGUOUS: &str = "holdfast.dev/contiguous";
-/// What becomes of the addresses of ordinals that are scaled away.
+/// The retention policy for the addresses of ordinals after a scale-down.
 pub const WHEN_SCALED: &str = "holdfast.dev/when-scaled";
-/// What becomes of a deleted StatefulSet's addresses.
+/// The retention policy for the addresses of a deleted StatefulSet.
 pub const WHEN_DELETED: &str = "holdfast.dev/when-deleted";
-/// How long a freed address is kept from others.
+/// The time for which a released address is withheld from other owners.
 pub const COOL_DOWN: &str = "holdfast.dev/cool-down";
-/// Whether others wait for an address that cools down, even if no other one is left.
+/// Whether the cool-down also applies when no other address is free.
 pub const STRICT: &str = "holdfast.dev/strict-cool-down";
 /// The BGP router ID of a Node.
 pub const ROUTER_ID: &str = "node.antrea.io/bgp-router-id";
-/// Addresses in a pool's ranges that it must not give.
+/// Addresses in a pool's ranges that must not be allocated.
 pub const EXCLUDE: &str = "holdfast.dev/exclude";
 /// The Namespaces that may be given addresses of a pool.
 pub const NAMESPACES: &str = "holdfast.dev/namespaces";
-/// How many addresses of a pool each Namespace may hold.
+/// The maximum number of a pool's addresses per Namespace.
 pub const QUOTA: &str = "holdfast.dev/quota";
-/// The only Node that may host a static Egress IP.
+/// The only Node that may host a static egress IP.
 pub const STATIC_NODE: &str = "holdfast.dev/static-node";
 /// The CIDRs to which an Egress applies.
 pub const DESTINATIONS: &str = "holdfast.dev/destinations";
 /// The CIDRs to which an Egress does not apply.
 pub const EXCLUDED_DESTINATIONS: &str = "holdfast.dev/excluded-destinations";
-/// Which of an Egress's IPs a Pod uses.
+/// The rule by which a Pod gets one of an Egress's IPs.
 pub const BALANCE: &str = "holdfast.dev/balance";
 /// Whether the Pods of an Egress keep their source ports.
 pub const SOURCE_PORTS: &str = "holdfast.dev/source-ports";
-/// Lets a pool be deleted that is in use. Only the policies of `deploy/policies` read it.
+/// Allows the deletion of a pool that is in use. Only the policies of `deploy/policies` read it.
 pub const DELETE_IN_USE: &str = "holdfast.dev/delete-in-use";
 /// The pools that StatefulSets of a Namespace may name. Only the policies of `deploy/policies` read it.
 pub const ALLOWED_POOLS: &str = "holdfast.dev/allowed-pools";
 /// Whether a pool records the addresses that running Pods have from another IPAM.
 pub const IMPORT: &str = "holdfast.dev/import";
 
-/// The longest selector of Namespaces, in bytes.
+/// The maximum length of a Namespace selector, in bytes.
 pub const SELECTOR_MAX: usize = 1_024;
-/// The most CIDRs in each list of an Egress. Two full lists of the longest IPv6 CIDRs fit into the ledger's row.
+/// The maximum number of CIDRs per list of an Egress. Two full lists of the longest IPv6 CIDRs fit the ledger's row.
 pub const DESTINATIONS_MAX: usize = 128;
 
-/// The prefixes of which every annotation is known: Holdfast's own, and the one that Antrea has for addresses of Pods.
+/// The prefixes under which every annotation is known: Holdfast's own, and Antrea's for Pod IPAM.
 const KNOWN: [&str; 2] = ["holdfast.dev", "ipam.antrea.io"];
 /// A prefix of Antrea's that also has annotations which Holdfast does not read.
 const SHARED: &str = "node.antrea.io";
 
-/// What an annotation stands on.
+/// The location of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Site {
-    /// An object itself.
+    /// The metadata of an object.
     Object(Kind),
     /// The Pod template of a StatefulSet.
     PodTemplate,
@@ -91,13 +91,13 @@ pub(super) enum Site {
 
 const POOL_KINDS: &[Site] = &[Site::Object(Kind::IpPool), Site::Object(Kind::ExternalIpPool)];
 
-/// The name of every annotation that is read.
+/// The names of all supported annotations.
 pub fn names() -> impl Iterator<Item = &'static str> {
     READ.into_iter().map(|(name, ..)| name)
 }
 
-/// Every annotation that is read, where it counts, and the same in words. Fixed addresses count on Pods only for
-/// Antrea's agents, so that nobody is warned of them in mode `antrea`.
+/// Every supported annotation, with its valid locations and their description. Fixed addresses are valid on Pods only
+/// for Antrea's agents, so that they cause no warning in mode `antrea`.
 const READ: [(&str, &[Site], &str); 21] = [
     (
         POOLS,
@@ -126,32 +126,31 @@ const READ: [(&str, &[Site], &str); 21] = [
     (ALLOWED_POOLS, &[Site::Object(Kind::Namespace)], "Namespaces"),
 ];
 
-/// The prefix of an annotation, and its name without that.
 fn parts(name: &str) -> Option<(&str, &str)> {
     name.split_once('/')
 }
 
-/// Whether any rule looks at an annotation of this name, be it to say that it does nothing.
+/// Whether any rule reads an annotation of this name, if only to warn that it has no effect.
 pub fn is_read(name: &str) -> bool {
     parts(name).is_some_and(|(prefix, own_name)| {
         KNOWN.contains(&prefix) || prefix == SHARED || has_misspelt_prefix(prefix, own_name)
     })
 }
 
-/// Whether this is an annotation that is read but for a few letters of its prefix. The rest must be the same: any
-/// project may have similar ones.
+/// Whether this is a supported annotation with a typo in its prefix. The rest must match exactly, because other
+/// projects may have similar annotations.
 fn has_misspelt_prefix(prefix: &str, own_name: &str) -> bool {
     let mut known = READ.iter().filter_map(|(known, ..)| parts(known));
     known.any(|(known, its_name)| its_name == own_name && nearest(prefix, [known]).is_some())
 }
 
-/// Why an annotation of ours or Antrea's does nothing where it stands; `None` if it counts there, or is none of these.
+/// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid there, or foreign.
 pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
     if let Some((_, sites, places)) = READ.iter().find(|(known, ..)| *known == name) {
         return (!sites.contains(&site)).then(|| format!("has no effect here: it applies only to {places}"));
     }
     let (prefix, own_name) = parts(name).filter(|_| is_read(name))?;
-    // Without the prefix: that may be the wrong part.
+    // Compare without the prefix, which may be the misspelt part.
     let without_prefix = |known: &'static str| parts(known).map_or(known, |(_, own_name)| own_name);
     let resembled = nearest(own_name, READ.iter().map(|(known, ..)| without_prefix(known)));
     let meant = READ.iter().map(|(known, ..)| *known).find(|known| Some(without_prefix(known)) == resembled);
@@ -160,16 +159,16 @@ pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
     is_misspelt.then(|| format!("is not a known annotation{}", did_you_mean(meant)))
 }
 
-/// What [`is_object_name`] takes.
+/// The names that [`is_object_name`] accepts, for error messages.
 pub const NAME_ALLOWED: &str =
     "lower-case letters, digits, '-' and '.', beginning and ending with a letter or digit, at most 253 characters";
 
-/// Why an annotation, or one item of it, cannot be read.
+/// An invalid annotation value, or an invalid item in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The value or the item.
     pub value: String,
-    /// What would be allowed.
+    /// A description of the allowed values.
     pub allowed: String,
 }
 
@@ -184,7 +183,7 @@ pub(super) fn field(at: &str, key: &str) -> String {
     format!("{at}.annotations[{key}]")
 }
 
-/// Whether the Kubernetes API would take it as the name of an object that has any (a DNS-1123 subdomain).
+/// Whether this is a valid Kubernetes object name (a DNS-1123 subdomain).
 pub fn is_object_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let label =
@@ -196,13 +195,13 @@ pub(super) fn items(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Refuses a list that is longer than the ledger takes.
+/// Rejects a list that exceeds the ledger's limit.
 pub(super) fn short<T>(list: Vec<T>, most: usize) -> Result<Vec<T>, Fault> {
     let is_short = list.len() <= most;
     if is_short { Ok(list) } else { Err(Fault::new(&format!("{} items", list.len()), format!("at most {most}"))) }
 }
 
-/// A list of pool names, each once.
+/// Parses [`POOLS`]: a list of pool names without duplicates.
 pub fn pools(value: &str) -> Result<Vec<Name>, Fault> {
     let mut seen = BTreeSet::new();
     let name = |item| {
@@ -217,7 +216,7 @@ pub fn pools(value: &str) -> Result<Vec<Name>, Fault> {
     items(value).map(name).collect::<Result<Vec<Name>, Fault>>().and_then(|names| short(names, ReserveSpec::POOLS_MAX))
 }
 
-/// A list of addresses, each once.
+/// Parses [`FIXED`]: a list of addresses without duplicates.
 pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
     let mut seen = BTreeSet::new();
     let address = |item: &str| {
@@ -237,7 +236,7 @@ pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
     short(addresses, ReserveSpec::FIXED_MAX)
 }
 
-/// A list of addresses, CIDRs and `FIRST-LAST` ranges. A CIDR means all of its addresses.
+/// Parses [`EXCLUDE`]: a list of addresses, CIDRs and `FIRST-LAST` ranges. A CIDR means all of its addresses.
 pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
     const ALLOWED: &str =
         "addresses, CIDRs and ranges, comma-separated, such as 10.0.0.7, 10.0.0.16/28, 10.0.0.40-10.0.0.49";
@@ -258,14 +257,14 @@ pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
     short(items(value).map(range).collect::<Result<Vec<Range>, Fault>>()?, Extended::EXCLUDE_MAX)
 }
 
-/// How many addresses to keep open behind a block.
+/// Parses [`HEADROOM`].
 pub fn headroom(value: &str) -> Result<u32, Fault> {
     let most = ReserveSpec::HEADROOM_MAX;
     let number = value.parse().ok().filter(|number| *number <= most);
     number.ok_or_else(|| Fault::new(value, format!("an integer from 0 to {most}")))
 }
 
-/// Whether a block is required.
+/// Parses [`CONTIGUOUS`].
 pub fn contiguous(value: &str) -> Result<Contiguity, Fault> {
     match value {
         "required" => Ok(Contiguity::Required),
@@ -274,7 +273,7 @@ pub fn contiguous(value: &str) -> Result<Contiguity, Fault> {
     }
 }
 
-/// What becomes of the addresses of ordinals that are scaled away.
+/// Parses [`WHEN_SCALED`].
 pub fn when_scaled(value: &str) -> Result<Retention, Fault> {
     match value {
         "retain" => Ok(Retention::Retain),
@@ -283,7 +282,7 @@ pub fn when_scaled(value: &str) -> Result<Retention, Fault> {
     }
 }
 
-/// What becomes of a deleted StatefulSet's addresses.
+/// Parses [`WHEN_DELETED`].
 pub fn when_deleted(value: &str) -> Result<Retention, Fault> {
     match value {
         "release" => Ok(Retention::Release),
@@ -296,28 +295,28 @@ fn after(value: &str, else_allowed: &str) -> Result<Retention, Fault> {
     millis.map(Retention::After).ok_or_else(|| Fault::new(value, format!("{else_allowed}{}", duration::ALLOWED)))
 }
 
-/// How many Egress addresses a Node may host. Numbers that are out of bounds are allowed.
+/// Parses [`CAPACITY`]. Out-of-range numbers are accepted.
 pub fn capacity(value: &str) -> Result<i64, Fault> {
     value.parse().map_err(|_| Fault::new(value, "an integer"))
 }
 
-/// Reads [`ROUTER_ID`].
+/// Parses [`ROUTER_ID`].
 pub fn router_id(value: &str) -> Result<Ipv4Addr, Fault> {
     let id = value.trim().parse::<Ipv4Addr>().ok().filter(|id| !id.is_unspecified());
     id.ok_or_else(|| Fault::new(value, "an IPv4 address other than 0.0.0.0"))
 }
 
-/// How long a freed address is kept from others, in milliseconds.
+/// Parses [`COOL_DOWN`], to milliseconds.
 pub fn cool_down(value: &str) -> Result<Millis, Fault> {
     duration::parse(value).ok_or_else(|| Fault::new(value, duration::ALLOWED))
 }
 
-/// Whether a cool-down is strict.
+/// Parses [`STRICT`].
 pub fn strict(value: &str) -> Result<bool, Fault> {
     value.parse().map_err(|_| Fault::new(value, "true or false"))
 }
 
-/// The labels of the Namespaces that may be given addresses of a pool.
+/// Parses [`NAMESPACES`]: a label selector.
 pub fn namespaces(value: &str) -> Result<Selector, Fault> {
     if value.len() > SELECTOR_MAX {
         return Err(Fault::new(value, format!("at most {SELECTOR_MAX} bytes")));
@@ -325,7 +324,7 @@ pub fn namespaces(value: &str) -> Result<Selector, Fault> {
     value.parse().map_err(|bad: BadSelector| Fault::new(value, bad.to_string()))
 }
 
-/// How many addresses of a pool each Namespace may hold.
+/// Parses [`QUOTA`].
 pub fn quota(value: &str) -> Result<u32, Fault> {
     value.parse().map_err(|_| Fault::new(value, format!("an integer from 0 to {}", u32::MAX)))
 }
@@ -424,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn an_annotation_that_does_nothing_where_it_stands_is_told_with_where_it_counts() {
+    fn a_misplaced_annotation_is_reported_with_its_valid_locations() {
         let set = Site::Object(Kind::StatefulSet);
         let node = Site::Object(Kind::Node);
         let cases = [

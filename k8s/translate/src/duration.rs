@@ -2,16 +2,16 @@
 
 use holdfast_statemachine::Millis;
 
-/// What [`parse`] reads, for errors.
+/// The syntax that [`parse`] accepts, for error messages.
 pub const ALLOWED: &str = "a duration in ms, s, m, h or d, such as 90s, 1h30m or 7d, of at most 36500d";
 
 const DAY: Millis = 24 * 60 * 60 * 1000;
-/// A hundred years: no deadline computed from it leaves the range of a time.
+/// The maximum duration, a hundred years. No deadline computed from it overflows a timestamp.
 pub const LONGEST: Millis = 36_500 * DAY;
 /// Largest first.
 const UNITS: [(&str, Millis); 5] = [("d", DAY), ("h", 60 * 60 * 1000), ("m", 60 * 1000), ("s", 1000), ("ms", 1)];
 
-/// Milliseconds, or `None` for what is no duration, no whole number of milliseconds, or longer than 36,500 days.
+/// Parses a duration. `None` if it is invalid, not a whole number of milliseconds, or longer than 36,500 days.
 ///
 /// Each unit may occur once, the largest first.
 pub fn parse(text: &str) -> Option<Millis> {
@@ -35,7 +35,7 @@ pub fn parse(text: &str) -> Option<Millis> {
     }
 }
 
-/// The shortest text with one unit that [`parse`] reads as this.
+/// Formats a duration with the largest single unit that is exact. [`parse`] reads the result.
 pub fn format(millis: Millis) -> String {
     let exact = UNITS.into_iter().find(|(_, unit)| millis > 0 && millis.is_multiple_of(*unit));
     exact.map_or_else(|| "0s".to_owned(), |(name, unit)| format!("{}{name}", millis / unit))

@@ -18,7 +18,7 @@ use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
 
-/// The most addresses of one Egress.
+/// The maximum number of IPs of one Egress.
 const ITEMS_MAX: usize = 16;
 
 /// An Egress has one of two forms.
@@ -73,15 +73,14 @@ fn selectors(applied_to: &AppliedTo, diagnostics: &mut Diagnostics) -> Option<(S
     (pods.is_some() || namespaces.is_some()).then(|| (namespaces.unwrap_or_default(), pods.unwrap_or_default()))
 }
 
-/// What the Egress of this name asks of a Pod's Namespace, and of the Pod. `None` if it selects nothing, because it has
-/// no selector or a malformed one.
+/// The Namespace selector and the Pod selector of an Egress. `None` if it has no selector or an invalid one.
 pub fn selects(name: &Name, applied_to: &AppliedTo) -> Option<(Selector, Selector)> {
     let mut diagnostics = Diagnostics::new(reference(name));
     let both = selectors(applied_to, &mut diagnostics);
     diagnostics.finish(None).ok().and(both)
 }
 
-/// The annotations of an Egress that can be read, and whether these are all.
+/// Parses the valid steering annotations of an Egress, and returns whether all of them are valid.
 pub fn readable_steering(egress: &Egress) -> (Steering, bool) {
     let mut diagnostics = Diagnostics::new(reference(&egress.metadata.name));
     let readable = steering(&egress.metadata.annotations, &mut diagnostics);
@@ -177,8 +176,8 @@ fn shared(put: &PutEgress, (address, is_static): (IpAddr, bool), other: &Name) -
     Warning { object, reason: EventReason::AddressShared, text }
 }
 
-/// Warns of each address that an Egress before it in the list has, too, if one of them has it statically. Of two that
-/// name an address of a pool, the ledger grants it to one.
+/// Warns of each address that an earlier Egress in the list also has, if it is static in either. If both take it from a
+/// pool, the ledger grants it to only one.
 pub(super) fn shared_among<'a>(egresses: impl Iterator<Item = &'a PutEgress>) -> Vec<Warning> {
     let mut first: BTreeMap<IpAddr, (&Name, bool)> = BTreeMap::new();
     let mut warnings = Vec::new();
@@ -198,7 +197,7 @@ pub(super) fn shared_among<'a>(egresses: impl Iterator<Item = &'a PutEgress>) ->
     warnings
 }
 
-/// Warns of each address that another Egress of the ledger has, too, if one of them has it statically.
+/// Warns of each address that another Egress in the ledger also has, if it is static in either.
 pub fn shared_with(tables: &Tables, put: &PutEgress) -> Vec<Warning> {
     let other = |(address, is_static): (IpAddr, bool)| {
         let has = |item: &EgressItemRow| match item.pool {

@@ -63,14 +63,14 @@ pub fn selector(object: ObjectRef, at: &str, written: &LabelSelector) -> Result<
     diagnostics.finish(None).map(|_| selector)
 }
 
-/// What a set of objects asks for.
+/// The translation of a set of objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// In the order in which they are to be proposed.
+    /// The commands, in the order in which they must be proposed.
     pub commands: Vec<Command>,
-    /// Every object that the ledger may hold a declaration of, with its UID. Pods that are gone are not among them.
+    /// Every object that the ledger may hold a declaration of, with its UID. Terminated Pods are excluded.
     pub declared: BTreeMap<ObjectId, Name>,
-    /// What its author should know.
+    /// Warnings for the objects' author.
     pub warnings: Vec<Warning>,
 }
 
@@ -91,7 +91,7 @@ impl Plan {
         true
     }
 
-    /// Declares the reservations of a StatefulSet that only a mistake in a network may hide. Returns whether it has any.
+    /// Keeps declaring a StatefulSet's reservations that an invalid network may hide. Returns whether it has any.
     fn keep_reservations(&mut self, object: &Object, namespace: Option<&Namespace>, around: &Reapplied) -> bool {
         let Object::StatefulSet(set) = object else { return false };
         let (id, uid) = (stateful_set::id_of(&set.metadata), uid(object.kind(), &set.metadata));
@@ -112,12 +112,12 @@ impl Plan {
     }
 }
 
-/// What an object asks for, in its Namespace (`None`: one without annotations). A Namespace itself asks for nothing.
+/// Translates an object in its Namespace (`None`: one without annotations). A Namespace itself yields no action.
 pub fn translate(object: &Object, namespace: Option<&Namespace>) -> Result<Translated, Vec<FieldProblem>> {
     translate_over(Accepted::default(), object, namespace)
 }
 
-/// The same for an object of which the ledger has accepted an earlier version.
+/// Like [`translate`], with the values that the ledger last accepted as fallbacks for invalid annotations.
 pub fn translate_over(
     accepted: Accepted,
     object: &Object,
@@ -126,7 +126,7 @@ pub fn translate_over(
     translate_among(accepted, object, namespace, &())
 }
 
-/// The same with the networks that a StatefulSet or a Pod may join.
+/// Like [`translate_over`], with access to the networks that a StatefulSet or a Pod may join.
 pub fn translate_among(
     accepted: Accepted,
     object: &Object,
@@ -171,12 +171,12 @@ pub fn translate_among(
     Ok(Translated { extension, ..diagnostics.finish(action)? })
 }
 
-/// What is wrong with an object by itself, whatever its Namespace says.
+/// Validates an object on its own, without its Namespace.
 pub fn check(object: &Object) -> Vec<FieldProblem> {
     translate(object, None).err().unwrap_or_default()
 }
 
-/// The commands that declare all these objects, in order. With one problem there is no plan.
+/// Translates all objects into commands, in order. Any error fails the whole plan.
 pub fn plan<'a>(
     objects: impl IntoIterator<Item = &'a Object>,
     source: &Source,
@@ -185,8 +185,8 @@ pub fn plan<'a>(
     plan_over(&BTreeSet::new(), objects, source, only_in_term)
 }
 
-/// The same for a ledger in which the source has declared these reservations. One on a network that is missing or
-/// unreadable stays declared.
+/// Like [`plan`], for a ledger in which the source has declared these reservations. One on a missing or invalid network
+/// stays declared.
 pub fn plan_over<'a>(
     reserved: &BTreeSet<StatefulSetId>,
     objects: impl IntoIterator<Item = &'a Object>,
@@ -253,9 +253,9 @@ pub fn plan_over<'a>(
     if problems.is_empty() { Ok(plan) } else { Err(problems.into_iter().collect()) }
 }
 
-/// Moves each Pod behind the StatefulSets that was made from the fixed addresses which its StatefulSet has now. If it
-/// were bound first, it would seem to use the address that its ordinal gives up next (R7.8). `named` has the addresses
-/// of Pods by the position of their commands.
+/// Moves a Pod after the StatefulSets if it was created with its StatefulSet's current fixed addresses. If it were
+/// bound first, it would seem to use the address that its ordinal gives up next (R7.8). `named` has the fixed addresses
+/// of Pods by the index of their commands.
 fn pods_after_their_templates(commands: Vec<Command>, named: &BTreeMap<usize, Vec<IpAddr>>) -> Vec<Command> {
     let specs: BTreeMap<&StatefulSetId, &ReserveSpec> = commands
         .iter()
@@ -278,7 +278,7 @@ fn pods_after_their_templates(commands: Vec<Command>, named: &BTreeMap<usize, Ve
     ranked.into_iter().map(|(_, command)| command).collect()
 }
 
-/// The declaration that the ledger may hold of an object, with its UID; `None` for a Namespace and a Pod that is gone.
+/// The ledger ID and UID under which an object is declared. `None` for a Namespace, a network or a terminated Pod.
 pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
     let metadata = object.metadata();
     let name = metadata.name.clone();
@@ -295,8 +295,8 @@ pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
     Some((id, uid(object.kind(), metadata)))
 }
 
-/// The objects of this source in the ledger that are no longer declared, with the UID recorded: what a directory
-/// that is watched, or `--prune`, is to delete. One that is declared with another UID is replaced by its own Put.
+/// The ledger's objects from this source that are no longer declared, with their recorded UIDs. A watched directory or
+/// `--prune` deletes them. An object that is declared with another UID is replaced by its own put command.
 pub fn gone(tables: &Tables, source: &Source, declared: &BTreeMap<ObjectId, Name>) -> Vec<(ObjectId, Name)> {
     let pools = tables.pools().iter().map(|(id, row)| (&row.source, ObjectId::Pool(id.clone()), &row.wanted.uid));
     let reservations = tables
@@ -320,8 +320,8 @@ pub fn gone(tables: &Tables, source: &Source, declared: &BTreeMap<ObjectId, Name
     gone.into_iter().collect()
 }
 
-/// The commands that delete these objects, each only with the UID given. Egresses first, so that none is moved on
-/// its way out, pools last, so that none is retired for the sake of what goes with it.
+/// The commands that delete these objects, each conditional on its UID. Egresses go first, so that none is moved just
+/// before its deletion. Pools go last, so that none is retired because of holders that are deleted with it.
 pub fn deletions(gone: &[(ObjectId, Name)], source: &Source, only_in_term: Option<u64>) -> Vec<Command> {
     let order = |id: &ObjectId| match id {
         ObjectId::Egress(_) => 0,

@@ -1,7 +1,7 @@
 //! Decides which reservation serves each network of a StatefulSet's Pods.
 //!
-//! A network whose IPAM is `holdfast-ipam` gets a reservation of its own. The exception is a network that draws from
-//! the pool of the block which the pool annotation reserves: it uses that block, as it did before cluster version 2.
+//! A network whose IPAM is `holdfast-ipam` gets a reservation of its own. The exception is a network that allocates
+//! from the pool in which the pool annotation reserves a block: it uses that block, as it did before cluster version 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,12 +19,12 @@ use serde::Deserialize;
 use super::validation::Diagnostics;
 use super::{annotations, pool};
 
-/// The most networks of one StatefulSet that get a reservation.
+/// The maximum number of networks with a reservation per StatefulSet.
 const NETWORKS_MAX: usize = 16;
 
-/// The other objects on which the meaning of a StatefulSet or a Pod depends.
+/// A lookup of the other objects on which the translation of a StatefulSet or a Pod depends.
 pub trait Surroundings {
-    /// A network, an IPPool or a StatefulSet.
+    /// Looks up a network, a pool or a StatefulSet.
     fn object(&self, key: &Key) -> Option<Object>;
 
     /// Whether networks are read at all, so that one which is missing deserves a warning.
@@ -78,7 +78,7 @@ impl Surroundings for Reapplied<'_> {
     }
 }
 
-/// Which IPAM a network names.
+/// The IPAM plugin of a network.
 enum NetworkIpam {
     /// `holdfast-ipam`, with its pools.
     Ours(Vec<Name>),
@@ -112,7 +112,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// `annotated` are the pools of the pool annotation.
+    /// Computes the layout. `annotated` are the pools of the pool annotation.
     pub fn of(
         annotations: &BTreeMap<Name, Name>,
         set: &StatefulSetId,
@@ -175,8 +175,8 @@ impl Layout {
         self.warnings.push((EventReason::AnnotationIgnored, format!("nothing is reserved on network {label}: {why}")));
     }
 
-    /// Leaves the annotation's block of each family to the first network that draws from its pool, or that has used it so
-    /// far. Takes the pools of the other networks out of the annotation's reservation.
+    /// Assigns the annotation's block of each family to the first network that allocates from its pool, or that has
+    /// used it so far. Removes the pools of the other networks from the annotation's reservation.
     fn share(&mut self, set: &StatefulSetId, annotated: &[Name], around: &dyn Surroundings) {
         if self.networks.is_empty() {
             return;
@@ -203,7 +203,7 @@ impl Layout {
         }
     }
 
-    /// For each fixed address, the network whose pools give it. `None` stands for the annotation's reservation.
+    /// For each fixed address, the index of the network whose pools contain it. `None` is the annotation's reservation.
     pub fn owners(&self, fixed: &[IpAddr], around: &dyn Surroundings) -> Vec<Option<usize>> {
         if self.networks.is_empty() || fixed.is_empty() {
             return vec![None; fixed.len()];
@@ -214,7 +214,7 @@ impl Layout {
             all.flat_map(|(owner, pools)| pools.iter().map(move |pool| (owner, ranges(pool, around)))).collect();
         let owner = |address: &IpAddr| {
             let giving = pools.iter().find(|(_, ranges)| ranges.iter().flatten().any(|it| it.contains(*address)));
-            // A pool that is still to be created may give it. If none does, its reservation says so.
+            // A pool that does not exist yet may contain it. If none does, the reservation reports that.
             let unknown = || pools.iter().find(|(_, ranges)| ranges.is_none());
             giving.or_else(unknown).or(pools.first()).and_then(|(owner, _)| *owner)
         };
@@ -229,8 +229,8 @@ impl Layout {
     }
 }
 
-/// Of the interfaces on one network, the first that has no reservation under its own name gets the label without a
-/// name. So reordering them changes no address.
+/// Among the interfaces on one network, the first without a reservation under its own name gets the label without
+/// `@INTERFACE`. So reordering them changes no address.
 fn choose_label(all: &[Selection], at: usize, set: &StatefulSetId, around: &dyn Surroundings) -> String {
     let Selection { namespace, name, .. } = &all[at];
     let plain = if *namespace == set.namespace { name.to_string() } else { format!("{namespace}:{name}") };

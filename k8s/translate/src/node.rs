@@ -12,7 +12,7 @@ use super::annotations;
 use super::uid::uid;
 use super::validation::Diagnostics;
 
-/// By this taint an operator says that a Node is off, and that its Pods no longer run. Kubernetes then deletes them.
+/// The taint that marks a Node as powered off, so that its Pods no longer run. Kubernetes then deletes them.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// A Node is ready unless it has a Ready condition that is other than `True`. So one written by hand, without

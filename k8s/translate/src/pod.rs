@@ -24,28 +24,28 @@ pub fn is_gone(pod: &Pod) -> bool {
     matches!(pod.status.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
 
-/// A Pod whose object is gone, as far as anyone knows.
+/// A force-deleted Pod whose containers may still run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remains {
     /// Its Node.
     pub node: Option<Name>,
-    /// How long a kubelet that is ready may take to end it, in milliseconds.
+    /// The time that a ready kubelet may take to stop the Pod, in milliseconds.
     pub grace: Millis,
 }
 
 impl Remains {
-    /// Those of a Pod of which no version was seen. It counts as one that had the usual grace period.
+    /// The value for a Pod that was never observed. It assumes the default grace period.
     pub const UNKNOWN: Remains = Remains { node: None, grace: 30_000 + KUBELET };
 }
 
-/// How much longer than the grace period a Pod may run on a Node that is Ready.
+/// The time beyond its grace period for which a Pod may run on a Ready Node.
 ///
-/// A Node stays Ready for 50 s after its kubelet fell silent (`--node-monitor-grace-period` of kube-controller-manager).
-/// A kubelet that answers looks for containers of Pods that are gone every 2 s, and may give a `preStop` hook 2 s more
-/// (`housekeepingPeriod` and `minimumGracePeriodInSeconds`). This is more than all of them.
+/// A Node stays Ready for 50 s after its kubelet's last heartbeat (kube-controller-manager's
+/// `--node-monitor-grace-period`). A healthy kubelet looks for containers of deleted Pods every 2 s, and may give a
+/// `preStop` hook 2 s more (`housekeepingPeriod` and `minimumGracePeriodInSeconds`). This exceeds all of them.
 const KUBELET: Millis = 60_000;
 
-/// What may be left of a Pod whose object is gone. `object` is its last version. `None` if no container of it runs.
+/// Checks whether a deleted Pod may still run. `object` is its last version. `None` if none of its containers runs.
 ///
 /// Since Kubernetes 1.27 a kubelet writes the phase `Succeeded` or `Failed` before it lets the object go, and it writes
 /// these only when all containers have ended (`mergePodStatus` of its status manager). The Pod garbage collector writes
@@ -62,10 +62,10 @@ pub fn remains(object: &Object) -> Option<Remains> {
     Some(Remains { node: Some(node), grace })
 }
 
-/// - A Pod that is gone: its grant is released, whoever owns the Pod now. An orphan keeps its ordinal until then.
-/// - A Pod of a StatefulSet, with pools from its own annotation or else its Namespace's: it is bound to its ordinal.
-///   So it is on each network that has a reservation.
-/// - Any other Pod asks for nothing here: the CNI plugin asks for its address when its network is set up.
+/// - A terminated Pod releases its grant, whoever owns the Pod now. An orphan keeps its ordinal until then.
+/// - A StatefulSet's Pod with pools, from its own annotation or else its Namespace's, is bound to its ordinal. It is
+///   also bound on each network that has a reservation.
+/// - Any other Pod yields no action: the CNI plugin requests its address when its network is set up.
 pub(super) fn pod(
     pod: &Pod,
     namespace: Option<&Namespace>,
@@ -123,7 +123,7 @@ fn keep_reserved(
     }
 }
 
-/// What a Pod asks for when its Node sets its network up.
+/// The addresses that a Pod requests when its network is set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodWish {
     /// The UID under which the ledger knows it.
@@ -132,7 +132,7 @@ pub struct PodWish {
     pub pools: Vec<Name>,
     /// The ordinal to which the bridge binds it.
     pub ordinal: Option<u32>,
-    /// The addresses that it names itself. A Pod with an ordinal has none, because it names those of all ordinals.
+    /// Its fixed addresses. Empty for a Pod with an ordinal, whose annotation lists those of all ordinals.
     pub addresses: Vec<IpAddr>,
     /// The labels of its Namespace.
     pub namespace_labels: Labels,
@@ -142,12 +142,12 @@ pub struct PodWish {
     pub lacking: Option<StatefulSetId>,
 }
 
-/// What a Pod asks for when its Node sets its network up, or what is wrong with its annotations.
+/// Reads a Pod's address request from its annotations and its Namespace's.
 pub fn wish(pod: &Object, within: &Namespace) -> Result<PodWish, Vec<FieldProblem>> {
     wish_among(pod, within, &())
 }
 
-/// The same with the networks that it may join.
+/// Like [`pod_wish`](super::pod_wish), with access to the networks that the Pod may join.
 pub fn wish_among(pod: &Object, within: &Namespace, around: &dyn Surroundings) -> Result<PodWish, Vec<FieldProblem>> {
     let (metadata, mut diagnostics) = (pod.metadata(), Diagnostics::new(pod.reference()));
     let own = diagnostics.annotation("metadata", &metadata.annotations, annotations::POOLS, annotations::pools, None);
@@ -171,7 +171,7 @@ pub fn wish_among(pod: &Object, within: &Namespace, around: &dyn Surroundings) -
     Ok(PodWish { uid: uid(Kind::Pod, metadata), pools, ordinal, addresses, namespace_labels, reservations, lacking })
 }
 
-/// Binds a Pod, and says what it runs with: R25.8.
+/// Builds the grant that binds a Pod to its ordinal, with the addresses that it reports: R25.8.
 fn bound(pod: &Pod, ordinal: (StatefulSetId, u32), interface: Option<Name>, pools: Vec<Name>) -> Action {
     let metadata = &pod.metadata;
     let shown: Vec<IpAddr> = if ordinal.0.network().is_some() {
@@ -234,15 +234,15 @@ pub fn member(
     (!pools.is_empty()).then(|| bound(pod, ordinal, None, pools))
 }
 
-/// Whether a Pod names its addresses itself, and none of which `is_held` is true. Its template is then newer than what
-/// the ledger knows of its StatefulSet.
+/// Whether a Pod has fixed addresses and `is_held` is false for all of them. Its template is then newer than the
+/// ledger's version of its StatefulSet.
 pub fn names_others(object: &Object, is_held: impl Fn(&IpAddr) -> bool) -> bool {
     let Object::Pod(pod) = object else { return false };
     let named = pod.metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
     named.is_some_and(|named| !named.is_empty() && !named.iter().any(is_held))
 }
 
-/// Whether a Pod names this address, in its annotation or for one of its networks.
+/// Whether a Pod requests this address, in its annotation or for one of its networks.
 pub fn asks_for(object: &Object, address: IpAddr) -> bool {
     let metadata = object.metadata();
     let fixed = metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
@@ -250,7 +250,7 @@ pub fn asks_for(object: &Object, address: IpAddr) -> bool {
     fixed.into_iter().flatten().chain(selected.iter().flat_map(Selection::list_addresses)).any(|it| it == address)
 }
 
-/// The addresses that a Pod names itself and runs with.
+/// The fixed addresses of a Pod that its status also reports.
 pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
     let Object::Pod(pod) = object else { return Vec::new() };
     let named = pod.metadata.annotations.get(annotations::FIXED).and_then(|text| annotations::fixed(text).ok());
@@ -259,16 +259,16 @@ pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
     used.filter(|address| named.contains(address)).collect()
 }
 
-/// The addresses that a Pod names itself, if its status shows none of them: it has not started, or has them on a
-/// secondary interface.
+/// A Pod's fixed addresses, if its status reports none of them: it has not started, or they are on a secondary
+/// interface.
 pub(super) fn only_named(object: &Object) -> Option<Vec<IpAddr>> {
     let Object::Pod(pod) = object else { return None };
     let named = annotations::fixed(pod.metadata.annotations.get(annotations::FIXED)?).ok()?;
     (!named.is_empty() && named_and_used(object).is_empty()).then_some(named)
 }
 
-/// Warns of a Pod in a file that names its addresses itself: only a StatefulSet has fixed ones. Pods of the Kubernetes
-/// API are not warned of, since the annotation counts when their Node starts them.
+/// Warns of fixed addresses on a Pod in a file, where only a StatefulSet can have them. Pods from the Kubernetes API
+/// get no warning, since the annotation applies when their Node starts them.
 pub(super) fn unread_addresses(object: &Object) -> Option<Warning> {
     let Object::Pod(pod) = object else { return None };
     let names_addresses = pod.metadata.annotations.contains_key(annotations::FIXED);
@@ -285,7 +285,6 @@ pub fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
     ordinal_of(&metadata.name, &set).map(|ordinal| (set, ordinal))
 }
 
-/// The StatefulSet that controls a Pod.
 fn stateful_set_of(metadata: &ObjectMeta) -> Option<Name> {
     let owner = metadata.controller()?;
     let is_set = &*owner.kind == Kind::StatefulSet.name() && owner.api_version.starts_with("apps/");

@@ -22,8 +22,7 @@ pub(super) fn ip_pool(pool: &IpPool, accepted: Option<Tenants>, diagnostics: &mu
     PutPool { tenants, ..put(Kind::IpPool, &pool.metadata, &pool.spec.ip_ranges, subnet, diagnostics) }
 }
 
-/// Which Namespaces may be given addresses, and how many. Egresses belong to no Namespace, so an ExternalIPPool has no
-/// tenants.
+/// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so an ExternalIPPool has no tenants.
 fn tenants(metadata: &ObjectMeta, accepted: Option<Tenants>, diagnostics: &mut Diagnostics) -> Tenants {
     let all = &metadata.annotations;
     let (former, former_quota) = accepted.map(|it| (it.namespaces, it.quota)).unzip();
@@ -69,7 +68,7 @@ fn put(
     put
 }
 
-/// What the pool must not give. No default is safe, because something else has these addresses.
+/// Parses the addresses that the pool must not allocate. No default is safe, because something else uses them.
 pub(super) fn exclude(
     metadata: &ObjectMeta,
     put: &PutPool,
@@ -82,7 +81,7 @@ pub(super) fn exclude(
     for item in metadata.annotations.get(key).into_iter().flat_map(|text| text.split(',')) {
         warn_of_host_bits(&annotations::field("metadata", key), item.trim(), diagnostics);
     }
-    // Whoever lists the gateway means no more than what the pool does anyway.
+    // Excluding the gateway is harmless, because the pool never allocates it.
     let gateway = pool_spec::gateway(put).and_then(|gateway| Range::new(gateway, gateway));
     let written = put.ranges.iter().filter_map(|range| match range {
         RangeSpec::Cidr(cidr) => pool_spec::network(cidr),
@@ -110,7 +109,7 @@ pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
     (count > RANGES_MAX as usize).then(|| FieldProblem::text(&object.reference(), "spec.ipRanges", &value, allowed))
 }
 
-/// Warns of a pool in a file that is to import: only the Kubernetes bridge records what running Pods show.
+/// Warns of the import annotation on a pool in a file: only the bridge records the addresses of running Pods.
 pub(super) fn warn_of_import(object: &Object) -> Option<Warning> {
     let imports = object.metadata().annotations.get(annotations::IMPORT).is_some_and(|value| value == "true");
     (imports && object.kind() == Kind::IpPool).then(|| {
@@ -125,7 +124,7 @@ fn cool_down(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> Millis {
     diagnostics.option(&metadata.annotations, key, annotations::cool_down, None, "0s").unwrap_or(0)
 }
 
-/// Who wants a strict cool-down, however it is spelt, does not want addresses to be given too early.
+/// An invalid value counts as `true`: its author probably wants no address to be reused too early.
 fn strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
     let key = annotations::STRICT;
     diagnostics.option(&metadata.annotations, key, annotations::strict, Some(true), "true").unwrap_or(false)
@@ -158,7 +157,7 @@ fn ranges(written: &[IpRange], diagnostics: &mut Diagnostics) -> Vec<RangeSpec> 
     ranges
 }
 
-/// `10.0.0.5/24` may be a slip for `10.0.0.5/32`, or for a range that begins there.
+/// `10.0.0.5/24` may be a typo for `10.0.0.5/32`, or for a range that begins there.
 fn warn_of_host_bits(at: &str, cidr: &str, diagnostics: &mut Diagnostics) {
     let written = cidr.split_once('/').and_then(|(text, length)| Some((address::parse(text).ok()?, length)));
     if let (Some((written, length)), Some(network)) = (written, pool_spec::network(cidr))

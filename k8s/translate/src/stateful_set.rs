@@ -15,13 +15,13 @@ use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{Accepted, annotations, duration, namespace};
 
-/// The most Pods of one StatefulSet that the ledger reserves for.
+/// The maximum number of replicas that the ledger reserves addresses for.
 const REPLICAS_MAX: u32 = 1_000_000;
 /// Ordinals are below this: Kubernetes counts them in an int32.
 const ORDINALS_END: u64 = 1 << 31;
 
-/// What a StatefulSet reserves. One that names no pool, or uses its Nodes' network, gives a Reserve without pools,
-/// which ends what an earlier one wanted. The commands for its networks are added to `diagnostics`.
+/// Builds a StatefulSet's reservation. Without pools, or with `hostNetwork`, the result has no pools, which ends an
+/// earlier reservation. The commands for its networks are added to `diagnostics`.
 pub(super) fn reserve(
     set: &StatefulSet,
     within: Option<&Namespace>,
@@ -45,7 +45,7 @@ pub(super) fn reserve(
     let required = Some(Contiguity::Required);
     let contiguity = diagnostics.option(own, annotations::CONTIGUOUS, annotations::contiguous, required, "required");
     let when_scaled = diagnostics.option(own, annotations::WHEN_SCALED, annotations::when_scaled, None, "retain");
-    // An address that was to be kept cannot be had back. One that is kept for too long can be released.
+    // A released address cannot be recovered, but one that is retained for too long can be released.
     let longest = Some(Retention::After(duration::LONGEST));
     let when_deleted = diagnostics.option(
         own,
@@ -105,7 +105,7 @@ pub(super) fn layout(set: &StatefulSet, pools: &[Name], around: &dyn Surrounding
     Layout::of(&template.metadata.annotations, &id_of(&set.metadata), pools, around)
 }
 
-/// The same for a StatefulSet as it is written. Nothing is reported.
+/// Like `template_layout`, with the pools read from the object. Errors and warnings are discarded.
 pub(super) fn layout_of(object: &Object, namespace: Option<&Namespace>, around: &dyn Surroundings) -> Layout {
     let Object::StatefulSet(set) = object else { return Layout::default() };
     let (pools, _) = wanted(set, namespace, &Accepted::default(), &mut Diagnostics::new(object.reference()));
@@ -121,7 +121,7 @@ pub fn served_networks(
     layout_of(set, namespace, around).served.into_iter().map(|network| (network.label, network.pools)).collect()
 }
 
-/// What the reservation of its own name draws from, and what those on networks do.
+/// Splits the pools and fixed addresses between the StatefulSet's own reservation and those on networks.
 fn by_network(
     id: &StatefulSetId,
     layout: &Layout,
@@ -144,7 +144,6 @@ fn by_network(
     (own, networks.map(|(at, it)| (id.on_network(&it.label), draws(Some(at), &it.pools))).collect())
 }
 
-/// The pools and the fixed addresses that its Pods are to use.
 fn wanted(
     set: &StatefulSet,
     namespace: Option<&Namespace>,

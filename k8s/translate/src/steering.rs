@@ -19,7 +19,7 @@ use super::networks::Surroundings;
 use super::pool;
 use super::validation::Diagnostics;
 
-/// An annotation that cannot be read refuses the Egress, and has its default in the result.
+/// An invalid annotation rejects the Egress, and has its default in the result.
 pub(super) fn steering(all: &BTreeMap<Name, Name>, diagnostics: &mut Diagnostics) -> Steering {
     let steering = Steering {
         destinations: diagnostics.annotation("metadata", all, DESTINATIONS, destinations, None).unwrap_or_default(),

@@ -9,14 +9,14 @@ use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::command::Extended;
 use holdfast_statemachine::{Action, Range};
 
-/// Something about an object that counts, but maybe not as it was meant.
+/// A probable mistake in an object that is still accepted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Warning {
     /// The object.
     pub object: ObjectRef,
     /// The reason of the Event that reports it.
     pub reason: EventReason,
-    /// One line.
+    /// The message, on one line.
     pub text: String,
 }
 
@@ -26,18 +26,18 @@ impl fmt::Display for Warning {
     }
 }
 
-/// What one object asks for.
+/// The translation of one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Translated {
-    /// The first action, if it asks for any.
+    /// The first action, if there is any.
     pub action: Option<Action>,
     /// The actions that follow it, for the networks of a StatefulSet or a Pod.
     pub further: Vec<Action>,
-    /// What cluster version 2 adds to the action.
+    /// The fields that cluster version 2 adds to the action.
     pub extension: Extension,
-    /// What its author should know.
+    /// Warnings for the object's author.
     pub warnings: Vec<Warning>,
-    /// Annotations that cannot be read, and for which the values last accepted count.
+    /// The invalid annotations for which the last accepted values apply.
     pub unread: Vec<FieldProblem>,
 }
 
@@ -50,7 +50,7 @@ pub struct Extension {
 }
 
 impl Extension {
-    /// The object's action with this extension.
+    /// Adds this extension to the object's action.
     pub fn of(self, action: Action) -> Action {
         match action {
             Action::PutPool(put) => Action::pool_excluding(put, self.exclude),

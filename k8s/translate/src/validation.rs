@@ -26,17 +26,17 @@ impl Diagnostics {
         Diagnostics { object, further: Vec::new(), problems: Vec::new(), unread: Vec::new(), warnings: Vec::new() }
     }
 
-    /// A field holds what it may not: the object is refused.
+    /// Rejects the object because of an invalid value.
     pub(super) fn refuse(&mut self, field: impl Into<String>, value: &str, allowed: impl Into<String>) {
         self.problems.push(FieldProblem::text(&self.object, field, value, allowed));
     }
 
-    /// A field that is required is not there: the object is refused.
+    /// Rejects the object because of a missing required field.
     pub(super) fn missing(&mut self, field: impl Into<String>, allowed: impl Into<String>) {
         self.problems.push(FieldProblem::missing(&self.object, field, allowed));
     }
 
-    /// The object counts, but maybe not as it was meant.
+    /// Records a probable mistake that does not reject the object.
     pub(super) fn warn(&mut self, reason: EventReason, text: String) {
         self.warnings.push(Warning { object: self.object.clone(), reason, text });
     }
@@ -50,8 +50,8 @@ impl Diagnostics {
         Err(problems)
     }
 
-    /// The value of an annotation that has no safe default. If it cannot be read, the value last accepted counts. If
-    /// there is none, the object is refused.
+    /// Parses an annotation that has no safe default. If it is invalid, the last accepted value applies. Without one,
+    /// the object is rejected.
     pub(super) fn annotation<T>(
         &mut self,
         at: &str,
@@ -69,7 +69,7 @@ impl Diagnostics {
         }
     }
 
-    /// Notes an annotation that cannot be read. Returns the value that counts in its place.
+    /// Returns the fallback value for the invalid annotation.
     fn unreadable<T>(
         &mut self,
         object: &ObjectRef,
@@ -83,8 +83,8 @@ impl Diagnostics {
         accepted
     }
 
-    /// The value of an annotation of the object itself that may be left out. If it cannot be read, `instead` counts,
-    /// which is `used` in words.
+    /// Parses an optional annotation of the object. If it is invalid, `fallback` applies, which `fallback_text`
+    /// describes.
     pub(super) fn option<T>(
         &mut self,
         all: &BTreeMap<Name, Name>,
@@ -115,7 +115,7 @@ impl Diagnostics {
         }
     }
 
-    /// Warns of annotations of ours and Antrea's that do nothing.
+    /// Warns of Holdfast and Antrea annotations that have no effect.
     pub(super) fn check_annotations(&mut self, object: &Object) {
         // A Pod that is controlled has the annotations of its template: one warning about that is enough.
         let is_copy = object.kind() == Kind::Pod && object.metadata().controller().is_some();
@@ -139,7 +139,6 @@ impl Diagnostics {
         self.annotation("metadata", &namespace.metadata.annotations, annotations::POOLS, annotations::pools, None);
     }
 
-    /// Reads a label selector at this path.
     pub(super) fn selector(&mut self, at: &str, selector: &LabelSelector) -> Selector {
         let mut match_expressions = Vec::new();
         for (i, written) in selector.match_expressions.iter().enumerate() {
@@ -169,8 +168,8 @@ impl Diagnostics {
         Selector { match_labels: selector.match_labels.clone(), match_expressions }
     }
 
-    /// The pools that a Namespace names, for an object in it that names none. If they cannot be read, the pools last
-    /// accepted count. If there are none, the object is refused. The problem names the Namespace.
+    /// The Namespace's pools, for an object that names none. If they are invalid, the last accepted pools apply.
+    /// Without those, the object is rejected. The error names the Namespace.
     pub(super) fn namespace_pools(&mut self, namespace: Option<&Namespace>, accepted: Option<Vec<Name>>) -> Vec<Name> {
         let Some(namespace) = namespace else { return Vec::new() };
         let Some(value) = namespace.metadata.annotations.get(annotations::POOLS) else { return Vec::new() };

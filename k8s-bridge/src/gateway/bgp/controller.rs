@@ -21,22 +21,22 @@ use super::writer;
 use crate::gateway::view::{GatewayView, Source};
 use crate::watch::WatchEvent;
 
-/// The most events of Nodes that are read at once. It is a page of a list.
+/// The maximum number of Node events per batch: one page of a list.
 const BATCH: usize = 500;
 
-/// Watches BGPPolicies and their Secret, and publishes what each Node's speaker is to do.
+/// Watches BGPPolicies and their Secret, and publishes each Node's speaker configuration.
 pub struct BgpController {
     view: Arc<GatewayView>,
     source: u64,
     index: PolicyIndex,
     has_nodes: bool,
     policies: Listing,
-    /// Why the Secret cannot be read now.
+    /// The current error in reading the Secret.
     secret_failure: Option<String>,
 }
 
 impl BgpController {
-    /// A controller that publishes for as long as `source` lasts.
+    /// Creates a controller that publishes until `source` is dropped.
     pub fn new(source: &Source) -> BgpController {
         BgpController {
             view: source.view.clone(),
@@ -48,7 +48,7 @@ impl BgpController {
         }
     }
 
-    /// Works until the future is dropped, or the informer of Nodes has ended.
+    /// Runs until the future is dropped or the Node informer ends.
     pub async fn run(self, client: Client, nodes: mpsc::UnboundedReceiver<WatchEvent>) {
         let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(GROUP, VERSION, KIND), PLURAL);
         let api = Api::<DynamicObject>::all_with(client.clone(), &resource);
@@ -104,7 +104,7 @@ impl BgpController {
                 self.view.put_speakers(self.source, self.index.take_changes());
                 needs_reports = true;
             }
-            // A new leader does not report on the Secret before it has asked for it.
+            // A new leader does not report on the Secret before it has tried to read it.
             let was_asked = self.index.passwords().is_some() || self.secret_failure.is_some();
             if was_asked && std::mem::take(&mut needs_reports) {
                 let state = SecretState { name: secret_name, failure: self.secret_failure.as_deref() };

@@ -12,7 +12,7 @@ use super::passwords::Passwords;
 use super::policy::Policy;
 use crate::gateway::speaker_config::{BgpPeer, SpeakerConfig};
 
-/// For one policy: how many of its Nodes each policy applies to, which may be itself.
+/// The Nodes that one policy selects, counted by the policy that takes precedence on them (which may be itself).
 pub type Winners = BTreeMap<Name, u32>;
 
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl PolicyIndex {
         self.passwords.as_ref()
     }
 
-    /// As of the last [`take_changes`](PolicyIndex::take_changes).
+    /// The winners on a policy's Nodes, as of the last [`take_changes`](PolicyIndex::take_changes).
     pub fn winners(&self, policy: &str) -> Winners {
         self.winners.get(policy).cloned().unwrap_or_default()
     }
@@ -81,7 +81,7 @@ impl PolicyIndex {
         !self.stale.is_empty()
     }
 
-    /// The Nodes whose configuration has changed since the last call. One with `None` is deleted.
+    /// Returns the Nodes whose configuration has changed since the last call. `None` marks a deleted Node.
     pub fn take_changes(&mut self) -> Vec<(Name, Option<SpeakerConfig>)> {
         let mut changes = Vec::new();
         for node in std::mem::take(&mut self.stale) {
@@ -121,7 +121,7 @@ impl PolicyIndex {
         }
     }
 
-    /// `None` if the Node is to keep what it has: neither a typo nor an unreadable Secret may end or weaken a session.
+    /// `None` if the Node must keep its configuration: a typo or an unreadable Secret must not end or weaken a session.
     fn config(&self, node: &Name, router_id: Ipv4Addr) -> Option<SpeakerConfig> {
         let lacks_selector = |policy: &Policy| policy.selector.is_none();
         let name = self.matches.get(node).and_then(|all| all.first());

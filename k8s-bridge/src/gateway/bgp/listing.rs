@@ -12,21 +12,21 @@ use kube::{Api, ResourceExt};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-/// What is known of the objects of a resource.
+/// The cached objects of a watched resource.
 #[derive(Clone, Default)]
 pub struct Listing {
-    /// By name. It is `None` until the first list. After a failure it keeps the last known objects.
+    /// The objects by name. `None` until the first list. After a failure, the last known objects are kept.
     pub objects: Option<BTreeMap<String, Arc<DynamicObject>>>,
-    /// Why they cannot be listed now.
+    /// The current error in listing them.
     pub failure: Option<String>,
 }
 
-/// The objects to watch.
+/// The watch of one optional resource.
 pub struct Watcher {
     pub api: Api<DynamicObject>,
     /// A field selector.
     pub fields: Option<String>,
-    /// What the log calls them.
+    /// The resource's name in log messages.
     pub what: &'static str,
 }
 

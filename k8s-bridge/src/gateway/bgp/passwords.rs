@@ -41,7 +41,7 @@ pub fn key_of(peer: &BgpPeer) -> String {
     format!("{}-{}", peer.address, peer.asn).replace(':', "-")
 }
 
-/// Any spelling of an IPv6 address counts, with any of the separators that a key may have.
+/// Accepts any spelling of an IPv6 address, with any separator that a Secret's key may contain.
 fn peer_of(key: &str) -> Option<(IpAddr, u32)> {
     let (address, asn) = key.rsplit_once('-')?;
     let address = address.parse::<IpAddr>().or_else(|_| address.replace(['-', '_', '.'], ":").parse()).ok()?;

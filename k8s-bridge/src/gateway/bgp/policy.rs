@@ -17,23 +17,23 @@ use crate::gateway::speaker_config::BgpPeer;
 
 /// Stands for a 4-byte ASN in 2-byte fields (RFC 6793), so no speaker may have it.
 const AS_TRANS: u32 = 23_456;
-/// The least hold time that BGP allows, and the default.
+/// The minimum hold time that BGP allows, and the default.
 const HOLD_SECONDS: u32 = 3;
 
-/// A BGPPolicy, as far as it can be read.
+/// The valid parts of a BGPPolicy, and its errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// `creationTimestamp`, in seconds.
     pub created: i64,
-    /// `None` if it is invalid.
+    /// The Node selector. `None` if it is invalid.
     pub selector: Option<Selector>,
     pub local_asn: u32,
-    /// They have no passwords.
+    /// The peers, without their passwords.
     pub peers: Vec<BgpPeer>,
     pub advertises_egress: bool,
     /// The invalid values. If there is any, `local_asn` and `peers` must not be used.
     pub problems: Vec<String>,
-    /// The paths of the fields that ask for something which the speaker does not do.
+    /// The paths of the fields that request features which the speaker lacks.
     pub unsupported: Vec<String>,
 }
 
@@ -52,7 +52,7 @@ impl Policy {
         let (selector, local_asn) =
             (reader.selector(&spec["nodeSelector"]), reader.asn("spec.localASN", &spec["localASN"]));
         let mut peers = reader.peers(&spec["bgpPeers"]);
-        // The API server fills in a TTL of 1, but an iBGP peer such as a route reflector may be any number of hops away.
+        // The API server defaults the TTL to 1, but an iBGP peer such as a route reflector may be many hops away.
         peers.iter_mut().filter(|it| it.asn == local_asn && it.ttl == 1).for_each(|it| it.ttl = u8::MAX.into());
         Policy {
             created: object.metadata.creation_timestamp.as_ref().map_or(0, |it| it.0.as_second()),
@@ -101,7 +101,7 @@ impl Reader {
         read.map_err(|problems| self.problems.extend(problems.iter().map(FieldProblem::message))).ok()
     }
 
-    /// A number from 1 to `most`. It is 0 if the value is refused.
+    /// Reads an integer from 1 to `max`. Returns 0 if the value is rejected.
     fn number(&mut self, field: &str, value: &Value, most: u32, default: Option<u32>) -> u32 {
         let read = if value.is_null() { default } else { value.as_u64().and_then(|it| u32::try_from(it).ok()) };
         read.filter(|it| (1..=most).contains(it)).unwrap_or_else(|| {

@@ -12,19 +12,19 @@ use super::passwords::{PASSWORD_MAX, Passwords, key_of};
 use super::policy::Policy;
 use crate::gateway::view::BgpConflicts;
 
-/// The most items that a message names.
+/// The maximum number of items in a message.
 const NAMED_MAX: usize = 10;
 const LIMITS: &str = "the speaker advertises only egress IPs, accepts no connections, needs a hold timer, and \
                       takes its graceful restart time from the agent's --restart-lease";
 
-/// One condition.
+/// One condition of a BGPPolicy.
 #[derive(Clone, Debug)]
 pub struct Verdict {
     kind: ConditionType,
     holds: bool,
     reason: ConditionReason,
     pub message: String,
-    /// The Warning that repeats it. Antrea's CRD has no status, so there it is all that users see.
+    /// The reason of the Warning Event that repeats it. Antrea's CRD has no status, so there users see only the Event.
     pub event: Option<EventReason>,
 }
 
@@ -38,11 +38,11 @@ impl Verdict {
     }
 }
 
-/// The Secret, for messages.
+/// The state of the password Secret, for messages.
 pub struct SecretState<'a> {
     /// `NAMESPACE/NAME`.
     pub name: &'a str,
-    /// Why it cannot be read now.
+    /// The current error in reading it.
     pub failure: Option<&'a str>,
 }
 
@@ -56,7 +56,7 @@ pub struct PolicyReport {
 }
 
 impl PolicyReport {
-    /// `None` if the index lacks the policy.
+    /// Builds the report. `None` if the index lacks the policy.
     pub fn new(object: &Arc<DynamicObject>, index: &PolicyIndex, secret: &SecretState<'_>) -> Option<PolicyReport> {
         let name = object.name_any();
         let (policy, mut winners) = (index.policy(&name)?, index.winners(&name));
@@ -89,7 +89,7 @@ impl PolicyReport {
         self
     }
 
-    /// `status`. A condition whose status stays the same keeps its time, so a new leader writes nothing.
+    /// Builds `status`. An unchanged condition keeps its transition time, so a new leader writes nothing.
     pub fn status(&self, now: &str) -> Value {
         let written = self.object.data["status"]["conditions"].as_array();
         let condition = |it: &Verdict| {

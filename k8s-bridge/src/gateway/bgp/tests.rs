@@ -1,4 +1,4 @@
-//! Tests of the way from BGPPolicies, Nodes and the Secret to each Node's configuration, and to the status.
+//! Tests that BGPPolicies, Nodes and the Secret yield each Node's configuration and each policy's status.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::policy::Policy;
 use super::report::{PolicyReport, SecretState};
 use crate::gateway::SpeakerConfig;
 
-/// A policy of this minute for one rack, with one peer. `fields` replace those of its spec.
+/// A policy for one rack with one peer, created at `minute`. `fields` override its spec.
 fn policy(name: &str, minute: u8, rack: &str, fields: &Value) -> Arc<DynamicObject> {
     let mut spec = json!({
         "nodeSelector": {"matchLabels": {"rack": rack}},
@@ -201,7 +201,7 @@ fn ignored_fields_are_named_unless_they_have_their_default() {
 }
 
 #[test]
-fn a_status_that_is_written_is_not_written_again_at_another_time() {
+fn an_unchanged_status_is_not_rewritten_with_a_new_time() {
     let (mut index, mut object) = (two_racks(), policy("p", 0, "1", &json!({})));
     put(&mut index, &[&object]);
     let secret = SecretState { name: "holdfast/antrea-bgp-passwords", failure: None };

@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 use super::report::PolicyReport;
 use crate::events;
 
-/// The least time between two passes. The counts change with every Node that joins.
+/// The minimum interval between two passes. The counts change with every Node that joins.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Writes the latest reports, until their sender is dropped.
@@ -42,10 +42,10 @@ pub async fn write(api: Api<DynamicObject>, mut reports: watch::Receiver<Vec<Pol
     }
 }
 
-/// Warnings, each by its policy's UID and its message.
+/// The emitted Warnings, by policy UID and message.
 type Emitted = BTreeSet<(Option<String>, String)>;
 
-/// Emits the Warnings that the pass before did not have. Returns whether the API server has all.
+/// Emits the Warnings that are new since the previous pass. Returns whether all were created.
 async fn emit(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted, now: &mut Emitted) -> bool {
     let mut is_done = true;
     for verdict in &report.verdicts {
@@ -72,7 +72,7 @@ async fn emit(api: &Api<DynamicObject>, report: &PolicyReport, before: &Emitted,
     is_done
 }
 
-/// Returns whether the API server has the status.
+/// Returns whether the status is up to date in the API server.
 async fn put_status(api: &Api<DynamicObject>, report: &PolicyReport, logs_failure: bool) -> bool {
     let status = report.status(&time_of(Timestamp::now().as_second()));
     if report.object.data["status"] == status {

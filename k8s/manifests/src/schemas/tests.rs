@@ -3,7 +3,7 @@
 use super::super::{Strictness, read, read_text};
 use super::*;
 
-/// What is reported for an object with these fields: the problems without their place, and the object.
+/// The problems of an object with these fields, without their location and the object's name.
 fn told(kind: Kind, fields: &str) -> Vec<String> {
     let text =
         format!("{{apiVersion: {}, kind: {}, metadata: {{name: a}}, {fields}}}", kind.api_version(), kind.name());
@@ -13,7 +13,7 @@ fn told(kind: Kind, fields: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_field_that_a_kind_does_not_have_is_named_with_the_nearest_one() {
+fn an_unknown_field_is_reported_with_the_closest_match() {
     let cases = [
         (
             Kind::Egress,
@@ -65,7 +65,7 @@ fn a_field_that_a_kind_does_not_have_is_named_with_the_nearest_one() {
 }
 
 #[test]
-fn metadata_is_held_against_its_schema_in_every_kind() {
+fn metadata_is_validated_in_every_kind() {
     for kind in Kind::ALL {
         let text = format!(
             "{{apiVersion: {}, kind: {}, metadata: {{name: a, label: {{}}}}}}",
@@ -79,7 +79,7 @@ fn metadata_is_held_against_its_schema_in_every_kind() {
 }
 
 #[test]
-fn a_value_of_another_type_is_named_once_with_what_is_allowed() {
+fn a_wrong_type_is_reported_once_with_the_allowed_values() {
     let cases = [
         // Also read by `objects`.
         (
@@ -117,7 +117,7 @@ fn a_value_of_another_type_is_named_once_with_what_is_allowed() {
 }
 
 #[test]
-fn what_kubernetes_and_antrea_have_is_known_though_it_is_not_used() {
+fn unused_fields_of_kubernetes_and_antrea_are_accepted() {
     let cases = [
         (
             Kind::Pod,
@@ -145,7 +145,7 @@ fn what_kubernetes_and_antrea_have_is_known_though_it_is_not_used() {
 }
 
 #[test]
-fn a_lenient_reader_ignores_what_does_not_fit_and_says_so() {
+fn a_lenient_reader_turns_schema_violations_into_notes() {
     let text = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: a}, \
                 spec: {replica: 5, serviceName: 5, template: {}}}";
     let lenient = |text: &str| read(&["-".into()], &mut text.as_bytes(), Strictness::Lenient);
@@ -159,7 +159,7 @@ fn a_lenient_reader_ignores_what_does_not_fit_and_says_so() {
             "ignored: -: document 1 (line 1): StatefulSet default/a: spec.serviceName: 5 is not allowed: a string, in quotes",
         ]
     );
-    // What is used must be right all the same.
+    // A field that Holdfast uses must still be valid.
     let problems = lenient(&text.replace("replica: 5", "replicas: five")).expect_err("must be refused");
     assert_eq!(problems.len(), 1, "{problems:#?}");
 }

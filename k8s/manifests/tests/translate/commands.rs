@@ -14,7 +14,7 @@ use super::*;
 const POOLS: &str = "ipam.antrea.io/ippools";
 
 #[test]
-fn the_templates_pools_win_whole_over_the_namespaces() {
+fn the_templates_pools_replace_the_namespaces() {
     let cases = [
         ("", "", &[][..]),
         ("ipam.antrea.io/ippools: 'ns-a,ns-b'", "", &["ns-a", "ns-b"]),
@@ -29,7 +29,7 @@ fn the_templates_pools_win_whole_over_the_namespaces() {
 }
 
 #[test]
-fn the_namespace_counts_wherever_it_stands() {
+fn the_namespace_applies_regardless_of_input_order() {
     let annotation = format!("{POOLS}: late");
     let text = set("", "", "") + &namespace(&annotation);
     assert_eq!(reserve(&text).spec.pools, names(&["late"]));
@@ -38,7 +38,7 @@ fn the_namespace_counts_wherever_it_stands() {
 }
 
 #[test]
-fn what_is_not_said_is_the_default() {
+fn omitted_settings_have_their_defaults() {
     let spec = reserve(&set("", &format!("{POOLS}: a"), "")).spec;
     assert_eq!((spec.start, spec.replicas, spec.headroom, spec.rolled_out), (0, 1, 0, true));
     assert_eq!(spec.contiguity, Contiguity::Preferred);
@@ -47,7 +47,7 @@ fn what_is_not_said_is_the_default() {
 }
 
 #[test]
-fn options_stand_on_the_set_itself() {
+fn options_are_read_from_the_stateful_sets_own_annotations() {
     let own = "holdfast.dev/headroom: '3', holdfast.dev/contiguous: required, holdfast.dev/when-scaled: 10m, \
                holdfast.dev/when-deleted: 7d";
     let spec = reserve(&set(own, "ipam.antrea.io/ippools: a", "  replicas: 4\n  ordinals: {start: 5}")).spec;
@@ -65,7 +65,7 @@ fn fixed_addresses_are_the_templates_alone() {
 }
 
 #[test]
-fn a_set_on_its_nodes_network_reserves_nothing() {
+fn a_host_network_set_reserves_nothing() {
     let own = "ipam.antrea.io/ippools: a, ipam.antrea.io/pod-ips: 10.0.0.5";
     let text = namespace(&format!("{POOLS}: b")) + &set("", own, "    spec: {hostNetwork: true}\n  replicas: 2");
     let spec = reserve(&text).spec;
@@ -143,7 +143,7 @@ fn a_sets_pod_is_bound_to_the_ordinal_of_its_name() {
 }
 
 #[test]
-fn a_pod_that_draws_from_no_pool_or_is_no_sets_yields_nothing() {
+fn a_pod_without_pools_or_a_stateful_set_yields_nothing() {
     let own = format!("{POOLS}: a");
     let set = "StatefulSet, name: pg";
     let mut not_controlled = pod("pg-1", &own, set, "");
@@ -173,7 +173,7 @@ fn a_pod_that_draws_from_no_pool_or_is_no_sets_yields_nothing() {
 }
 
 #[test]
-fn a_pod_that_is_done_is_released_whoever_owns_it() {
+fn a_terminated_pod_is_released_whoever_owns_it() {
     let owner = OwnerRef::Pod("db".into(), "pg-0".into());
     let release = Action::ReleaseGrant(ReleaseGrant { owner, uid: "db/pg-0".into(), revision: None });
     for phase in ["Succeeded", "Failed"] {
@@ -227,7 +227,7 @@ fn a_nodes_capacity_is_an_integer_or_the_default() {
     }
 }
 
-/// What may be left of a Pod with this `spec` and phase.
+/// The Node and grace period of a deleted Pod with this `spec` and phase, if it may still run.
 fn remains_of(spec: &str, phase: &str) -> Option<(String, u64)> {
     let text = pod("pg-0", "", "", &format!("spec: {{{spec}}}\nstatus: {{phase: {phase}}}"));
     let manifests = read_text("x.yaml", &text).unwrap_or_else(|problems| panic!("{problems:#?}"));
@@ -252,7 +252,7 @@ fn a_pod_may_still_run_if_its_last_phase_was_not_final() {
 }
 
 #[test]
-fn a_node_says_what_its_kubelet_does() {
+fn a_node_reports_its_kubelets_state() {
     let taint = "spec: {taints: [{key: node.kubernetes.io/out-of-service, effect: NoExecute}]}";
     let status = |ready: &str| format!("status: {{conditions: [{{type: Ready, status: '{ready}'}}]}}");
     for (more, kubelet) in [
@@ -309,7 +309,7 @@ fn an_external_pool_selects_nodes() {
 }
 
 #[test]
-fn a_pod_asked_for_by_name_is_bound_if_it_may_use_what_its_ordinal_holds() {
+fn a_pod_found_by_name_is_bound_if_it_may_use_its_ordinals_addresses() {
     let id = StatefulSetId { namespace: "db".into(), name: "pg".into() };
     let own = format!("{POOLS}: a");
     let runs = "status: {phase: Running, podIPs: [{ip: 10.0.0.5}]}";

@@ -47,7 +47,7 @@ fn a_creation_timestamp_is_kept_in_seconds() {
 }
 
 #[test]
-fn the_rest_is_kept_as_text() {
+fn opaque_fields_are_stored_as_text() {
     let text = egress_of("egressIP: 1.1.1.1, bandwidth: {burst: 2M, rate: 1M}").replace(
         "appliedTo: {}",
         "appliedTo: {podSelector: {matchLabels: {b: x, a: x}}, namespaceSelector: {matchExpressions: [{key: k, operator: Exists}]}}",

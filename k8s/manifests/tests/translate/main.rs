@@ -17,7 +17,7 @@ fn source() -> Source {
     Source::Manifests("test".into())
 }
 
-/// The plan of a text that must be right.
+/// The plan of a manifest that must be valid.
 fn plan_of(yaml: &str) -> Plan {
     let manifests = read_text("x.yaml", yaml).unwrap_or_else(|problems| panic!("{problems:#?}"));
     holdfast_k8s_translate::plan(manifests.objects(), &source(), None).expect("what reads also plans")

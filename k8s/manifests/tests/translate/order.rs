@@ -93,7 +93,7 @@ fn a_pod_is_declared_until_it_is_gone_whoever_owns_it() {
 }
 
 #[test]
-fn what_goes_goes_in_an_order_that_moves_and_retires_nothing_needlessly() {
+fn deletions_are_ordered_to_avoid_needless_moves_and_retirements() {
     let uid = || Name::from("uid");
     let gone = [
         (ObjectId::Pool(PoolId { kind: PoolKind::ExternalIpPool, name: "x".into() }), uid()),
@@ -127,7 +127,7 @@ fn nothing_is_gone_from_an_empty_ledger() {
 }
 
 #[test]
-fn what_a_pod_holds_beside_its_ordinal_and_what_was_only_adopted_is_gone_too() {
+fn pod_grants_and_adopted_reservations_are_pruned_too() {
     let pool = ip_pool("", "ipRanges: [{cidr: 10.0.0.0/24}], subnetInfo: {gateway: 10.0.0.1, prefixLength: 24}");
     let mut commands = plan_of(&pool.replacen("name: pool", "name: p", 1)).commands;
     let pool = match &commands[0].action {

@@ -11,7 +11,7 @@ fn assert_refused(text: &str, expected: &[&str]) {
 }
 
 #[test]
-fn annotations_without_which_nothing_can_be_decided() {
+fn invalid_annotations_without_a_safe_default_are_rejected() {
     let of_template = [
         ("ipam.antrea.io/ippools: 'a,B'", r#"ippools] | "B" | names of IPPools"#),
         ("ipam.antrea.io/ippools: 'a,a'", r#"ippools] | "a" | each pool may be listed only once"#),
@@ -35,7 +35,7 @@ fn annotations_without_which_nothing_can_be_decided() {
 }
 
 #[test]
-fn numbers_of_a_set() {
+fn out_of_range_replicas_and_ordinals_are_rejected() {
     assert_refused(&set("", "", "  replicas: 1000001"), &[r#"spec.replicas | "1000001" | 0 to 1000000"#]);
     let text = set("", "", "  replicas: 2\n  ordinals: {start: 2147483647}");
     assert_refused(&text, &[r#"spec.ordinals.start | "2147483647" | start + replicas must not exceed 2147483648"#]);
@@ -44,14 +44,14 @@ fn numbers_of_a_set() {
 }
 
 #[test]
-fn all_problems_of_an_object_are_told() {
+fn all_problems_of_an_object_are_reported() {
     let text = set("", "ipam.antrea.io/ippools: X, ipam.antrea.io/pod-ips: x", "  replicas: 1000001");
     let at = "spec.template.metadata.annotations[ipam.antrea.io/";
     assert_refused(&text, &[&format!("{at}ippools"), &format!("{at}pod-ips"), "spec.replicas"]);
 }
 
 #[test]
-fn a_namespaces_pools_are_told_once_and_of_it() {
+fn invalid_pools_of_a_namespace_are_reported_once_on_the_namespace() {
     let text =
         namespace("ipam.antrea.io/ippools: 'A'") + &set("", "", "") + &pod("pg-0", "", "StatefulSet, name: pg", "");
     let found = read_text("x.yaml", &text).expect_err("must be refused");

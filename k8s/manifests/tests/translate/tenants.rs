@@ -35,18 +35,18 @@ fn egresses_belong_to_no_namespace() {
 }
 
 #[test]
-fn a_set_tells_the_labels_of_its_namespace() {
+fn a_reservation_includes_the_labels_of_its_namespace() {
     let name = ("kubernetes.io/metadata.name", "db");
     assert_eq!(reserve(&set("", POOL, "")).spec.namespace_labels, labels(&[name]));
     let namespace = namespace("").replace("name: db,", "name: db, labels: {team: web},");
     let told = reserve(&(namespace.clone() + &set("", POOL, ""))).spec.namespace_labels;
     assert_eq!(told, labels(&[name, ("team", "web")]));
-    // A change of labels then changes nothing for a StatefulSet that draws from no pool.
+    // So a label change has no effect on a StatefulSet without pools.
     assert_eq!(reserve(&(namespace + &set("", "", ""))).spec.namespace_labels, Labels::new());
 }
 
 #[test]
-fn files_are_judged_by_the_namespaces_in_them() {
+fn files_are_checked_against_the_namespaces_in_them() {
     let apply = |text: &str| {
         let commands: Vec<Command> = plan_of(text).commands;
         let mut ledger = Ledger::new();

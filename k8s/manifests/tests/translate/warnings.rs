@@ -64,7 +64,7 @@ fn pods_do_not_repeat_what_their_template_was_warned_of() {
 }
 
 #[test]
-fn an_unreadable_option_does_not_keep_the_rest_from_counting() {
+fn an_invalid_option_does_not_block_the_rest_of_the_object() {
     let cases = [
         ("headroom", "x", "an integer from 0 to 65536; using 0"),
         ("contiguous", "yes", "required or preferred; using required"),
@@ -154,7 +154,7 @@ fn a_static_address_that_a_pool_has_given_to_another_egress() {
 }
 
 #[test]
-fn fixed_addresses_that_nobody_reads() {
+fn fixed_addresses_without_effect_cause_a_warning() {
     let fixed = "ipam.antrea.io/pod-ips: 10.0.0.5";
     let expected = "StatefulSet db/pg: spec.template.metadata.annotations[ipam.antrea.io/pod-ips] has no effect: \
          ipam.antrea.io/ippools names no pool, here or on the Namespace";

@@ -9,7 +9,6 @@ pub const LABEL: &str = "holdfast.dev/crds";
 /// The value of [`LABEL`].
 pub const STANDALONE: &str = "standalone";
 
-/// The names of a kind.
 pub(super) struct Names {
     pub kind: &'static str,
     pub plural: &'static str,
@@ -18,7 +17,7 @@ pub(super) struct Names {
     pub version: &'static str,
 }
 
-/// A cluster-scoped kind with one version.
+/// Builds the CRD of a cluster-scoped kind with one version.
 pub(super) fn cluster_scoped(names: &Names, description: &str, spec: Value, status: Value, columns: Value) -> Value {
     let parts = Map::from_iter([("spec".to_owned(), spec), ("status".to_owned(), status)]);
     let whole = described(object(&["spec"], parts.into()), description);

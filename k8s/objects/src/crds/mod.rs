@@ -26,16 +26,15 @@ use crate::text::to_yaml;
 pub use bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, EGRESS_ITEMS_MAX, RANGES_MAX};
 pub use definition::{LABEL, STANDALONE};
 
-/// The names of the definitions without which the bridge does not work. It works without Reservations and
-/// BGPPolicies.
+/// The names of the CRDs that the bridge requires. Reservations and BGPPolicies are optional.
 pub const NAMES: [&str; 3] = ["egresses.crd.antrea.io", "externalippools.crd.antrea.io", "ippools.crd.antrea.io"];
-/// The groups of the definitions. Each has a file in `deploy/crds`. Beside Antrea only the last one is applied.
+/// The API groups of the CRDs, each with a file in `deploy/crds`. Alongside Antrea, only the last one is applied.
 pub const GROUPS: [&str; 2] = ["crd.antrea.io", "holdfast.dev"];
 /// `madeBy` of every Reservation.
 pub const MADE_BY: &str = "holdfast";
 const HEAD: &str = "# Written by `holdfast crds`.\n";
 
-/// The definitions of the kinds that the ledger records, sorted by group and name.
+/// The CRDs of the kinds that the ledger records, sorted by group and name.
 pub fn definitions() -> [Value; 4] {
     let mut definitions = [egress::definition(), pool::external_ip_pool(), pool::ip_pool(), reservation::definition()];
     // The text must not depend on how another crate has configured the maps of `serde_json`.
@@ -43,14 +42,14 @@ pub fn definitions() -> [Value; 4] {
     definitions
 }
 
-/// The same with the BGPPolicy.
+/// The BGPPolicy CRD, followed by [`definitions`].
 pub fn all_definitions() -> Vec<Value> {
     let mut bgp_policy = bgp_policy::definition();
     bgp_policy.sort_all_objects();
     std::iter::once(bgp_policy).chain(definitions()).collect()
 }
 
-/// The schema of a kind that is defined here: `spec` and `status`; null for another.
+/// The OpenAPI schema (`spec` and `status`) of a kind that is defined here, or null for any other kind.
 pub fn schema(kind: Kind) -> Value {
     let mut definition = match kind {
         Kind::IpPool => pool::ip_pool(),
@@ -61,7 +60,7 @@ pub fn schema(kind: Kind) -> Value {
     definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema").map(Value::take).unwrap_or_default()
 }
 
-/// The definitions of one group, or of all, as YAML documents, ready to be applied.
+/// The CRDs of one API group, or of all, as YAML documents that are ready to apply.
 pub fn yaml(group: Option<&str>) -> Result<String, Problem> {
     let mut text = HEAD.to_owned();
     for definition in all_definitions().into_iter().filter(|it| group.is_none_or(|group| it["spec"]["group"] == group))
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checked_in_definitions_are_those_of_this_code() {
+    fn the_checked_in_crds_are_up_to_date() {
         for (group, file) in GROUPS.into_iter().zip(["crd.antrea.io.yaml", "holdfast.dev/reservations.yaml"]) {
             let path = format!("{}/../../deploy/crds/{file}", env!("CARGO_MANIFEST_DIR"));
             let checked_in = std::fs::read_to_string(&path).expect("the definitions are checked in");
@@ -94,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_exported_has_no_field_that_the_schemas_lack() {
+    fn the_schemas_cover_every_exported_field() {
         // The names that `export` writes, and those that only a running bridge does.
         let fields = |definition: &Value, path: &str| {
             let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties";

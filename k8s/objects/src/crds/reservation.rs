@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::schema::{age, array, conditions, described, integer, long, object, rule, text};
 
-/// What the API server says to whoever creates a Reservation by hand.
+/// The API server's error message for a Reservation that is created by hand.
 const NOT_DECLARED: &str = "Reservations are read-only: Holdfast creates one for each StatefulSet that uses IPPools; \
      annotate the StatefulSet instead";
 

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use super::bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, RANGES_MAX};
 use crate::reasons::ConditionType;
 
-/// What the values of labels match.
 const LABEL_VALUE: &str = "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$";
 
 pub(super) fn object(required: &[&str], properties: Value) -> Value {
@@ -31,12 +30,11 @@ pub(super) fn integer() -> Value {
     json!({"type": "integer"})
 }
 
-/// Counts and indexes beyond 32 bits.
 pub(super) fn long() -> Value {
     json!({"type": "integer", "format": "int64"})
 }
 
-/// The same with a description.
+/// Adds a description to a schema.
 pub(super) fn described(mut schema: Value, description: &str) -> Value {
     schema["description"] = description.into();
     schema
@@ -46,12 +44,10 @@ pub(super) fn address() -> Value {
     json!({"type": "string", "maxLength": ADDRESS_LENGTH_MAX, "oneOf": [{"format": "ipv4"}, {"format": "ipv6"}]})
 }
 
-/// A rule in CEL, and what is said to whoever breaks it.
 pub(super) fn rule(rule: &str, message: &str) -> Value {
     json!({"rule": rule, "message": message})
 }
 
-/// A label selector.
 pub(super) fn selector() -> Value {
     let value = json!({"type": "string", "pattern": LABEL_VALUE});
     let operator = json!({"type": "string", "enum": ["In", "NotIn", "Exists", "DoesNotExist"]});
@@ -65,7 +61,7 @@ pub(super) fn selector() -> Value {
     )
 }
 
-/// `ipRanges`, with the rules that one range can be held against.
+/// The schema of `ipRanges`, with the CEL rules that validate a single range.
 pub(super) fn ranges() -> Value {
     let mut range = object(
         &[],
@@ -92,18 +88,18 @@ pub(super) fn ranges() -> Value {
     json!({"type": "array", "maxItems": RANGES_MAX, "items": range})
 }
 
-/// An IPv4 address as a number: CEL cannot order addresses.
+/// A CEL expression that converts an IPv4 address to a number, because CEL cannot order addresses.
 fn v4_number(text: &str) -> String {
     let octet = |at: u32| format!("int({text}.split('.')[{at}]) * {}", 1_u32 << (24 - 8 * at));
     format!("({})", [0, 1, 2, 3].map(octet).join(" + "))
 }
 
-/// The rules that a pool's `spec` is held against.
+/// The CEL rules that validate a pool's `spec`.
 pub(super) fn pool_rules() -> Value {
     let family =
         |range: &str| format!("(has({range}.cidr) ? cidr({range}.cidr).ip().family() : ip({range}.start).family())");
     let one_family = format!("self.ipRanges.all(r, {} == {})", family("r"), family("self.ipRanges[0]"));
-    // With a prefixLength beyond its family there is no subnet, and `subnetInfo` says so itself.
+    // If `prefixLength` is too long for its family there is no subnet. The rule of `subnetInfo` reports that.
     let no_subnet =
         "!has(self.subnetInfo) || ip(self.subnetInfo.gateway).family() == 4 && self.subnetInfo.prefixLength > 31";
     let holds = "has(r.cidr) ? s.containsCIDR(r.cidr) : s.containsIP(r.start) && s.containsIP(r.end)";
@@ -114,8 +110,8 @@ pub(super) fn pool_rules() -> Value {
     ])
 }
 
-/// The subnet as a CIDR. `string(prefixLength)` would do, but CEL takes the text of a number for one of any length,
-/// which costs more than a rule may.
+/// A CEL expression for the subnet as a CIDR. `string(prefixLength)` would be simpler, but CEL's cost estimate treats
+/// its result as unbounded, which exceeds the budget of a rule.
 fn subnet() -> String {
     let length = "self.subnetInfo.prefixLength";
     let digit = |of: &str| format!("'0123456789'.substring({of}, {of} + 1)");
@@ -124,7 +120,7 @@ fn subnet() -> String {
     format!("cidr(self.subnetInfo.gateway + '/' + {hundreds} + {tens} + {})", digit(&format!("{length} % 10")))
 }
 
-/// `subnetInfo`; `fixed`: gateway and prefixLength cannot be changed.
+/// The schema of `subnetInfo`. With `is_immutable`, `gateway` and `prefixLength` cannot change.
 pub(super) fn subnet_info(fixed: bool) -> Value {
     let mut gateway = described(address(), "The subnet's gateway. This address is never allocated.");
     let mut prefix_length = json!({"type": "integer", "minimum": 1, "maximum": 127});
@@ -142,7 +138,6 @@ pub(super) fn subnet_info(fixed: bool) -> Value {
     info
 }
 
-/// `status.usage`.
 pub(super) fn usage() -> Value {
     let count =
         |of: &str| described(long(), &format!("{of}. Capped at 2^53 - 1; `holdfast pool` shows the exact number."));
@@ -157,9 +152,9 @@ pub(super) fn usage() -> Value {
     )
 }
 
-/// `status.conditions`. Like every list of a status it is atomic, which is the default: the bridge writes the status
-/// whole, and nobody else may own an item. If the lists were maps, `managedFields` would name each item, which would
-/// double what a large pool takes in etcd.
+/// The schema of `status.conditions`. Like every list in a status it is atomic (the default): the bridge writes the
+/// whole status, and no other manager may own an item. With map lists, `managedFields` would name each item, which
+/// would double the size of a large pool in etcd.
 pub(super) fn conditions() -> Value {
     array(object(
         &[],
@@ -174,7 +169,7 @@ pub(super) fn conditions() -> Value {
     ))
 }
 
-/// `status.holdfast`.
+/// The schema of `status.holdfast`.
 pub(super) fn holdfast() -> Value {
     let properties = json!({
         "cluster": described(text(), "ID of the Holdfast Raft cluster."),
@@ -208,7 +203,6 @@ pub(super) fn pool_columns() -> Value {
     ])
 }
 
-/// A column that shows a field of a condition.
 pub(super) fn of_condition(name: &str, condition: ConditionType, field: &str, description: &str) -> Value {
     json!({
         "name": name, "type": "string", "jsonPath": format!(".status.conditions[?(@.type==\"{condition}\")].{field}"),
@@ -216,7 +210,7 @@ pub(super) fn of_condition(name: &str, condition: ConditionType, field: &str, de
     })
 }
 
-/// Leaves a column to `kubectl get -o wide`.
+/// Shows a column only in `kubectl get -o wide`.
 pub(super) fn wide(mut column: Value) -> Value {
     column["priority"] = 1.into();
     column

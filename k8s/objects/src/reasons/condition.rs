@@ -27,7 +27,7 @@ pub enum ConditionType {
     Granted,
     /// Present only on an Egress with destinations or a balance: whether these are in effect.
     Steered,
-    /// Whether Holdfast serves every field that a BGPPolicy sets.
+    /// Whether Holdfast supports every field that a BGPPolicy sets.
     Supported,
     /// Whether every peer of a BGPPolicy has a password.
     Authenticated,
@@ -92,7 +92,7 @@ reasons! {
     OLDER_EGRESS = "OlderEgress";
     /// A StatefulSet no longer needs its IPs.
     RELEASING = "Releasing";
-    /// An object is too large for an entry of the log.
+    /// An object is too large for a Raft log entry.
     TOO_LARGE = "TooLarge";
     /// The API server rejects an update.
     WRITE_FAILED = "WriteFailed";
@@ -100,7 +100,7 @@ reasons! {
     NOTHING_ADVERTISED = "NothingAdvertised";
     /// An older BGPPolicy selects some of the same Nodes.
     OLDER_POLICY = "OlderPolicy";
-    /// A BGPPolicy sets only fields that Holdfast serves.
+    /// A BGPPolicy sets only fields that Holdfast supports.
     SUPPORTED = "Supported";
     /// A BGPPolicy sets fields that Holdfast ignores.
     UNSUPPORTED_FIELDS = "UnsupportedFields";

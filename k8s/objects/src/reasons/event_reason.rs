@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[cfg_attr(test, derive(serde::Deserialize))]
 pub enum EventReason {
-    /// An object that was refused is accepted.
+    /// A previously rejected object is now accepted.
     Accepted,
     /// A Pod runs without an address that is reserved for it.
     AddressNotUsed,
@@ -44,7 +44,7 @@ pub enum EventReason {
     NotAdopted,
     /// A pool's new ranges cannot be applied yet.
     NotInForce,
-    /// An Egress address has a Node.
+    /// An egress IP was assigned to a Node.
     Placed,
     /// An object was rejected.
     Refused,
@@ -62,7 +62,7 @@ pub enum EventReason {
     UnexpectedName,
     /// The cluster fails preflight for the controller's mode.
     Unfit,
-    /// An Egress address has no Node any more.
+    /// An egress IP is no longer assigned to a Node.
     Unplaced,
     /// IPs cannot be allocated yet.
     Waiting,
@@ -112,7 +112,7 @@ impl EventReason {
         )
     }
 
-    /// How urgent its Events are when they are recorded for the first time.
+    /// The priority of its Events when they are first recorded.
     ///
     /// Findings that hold until the object is edited come last, because each new leader detects them again.
     pub fn urgency(self) -> Urgency {

@@ -127,7 +127,7 @@ impl Model {
         named.collect()
     }
 
-    /// The unfinished Pods that an Egress selects, each with that Egress.
+    /// The non-terminated Pods that an Egress selects, each with that Egress.
     fn selected(&self) -> impl Iterator<Item = (&RunningPod, Name)> {
         let pods = self.pods.iter().filter(|(uid, _)| self.existing.contains(*uid));
         pods.filter_map(|(uid, (pod, _))| {
