@@ -18,25 +18,22 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Cache;
 
-/// What is known of one version of a pool.
+/// The inputs of the search, for one version of a pool.
 pub struct DisplacedPods<'a, L> {
-    /// The ledger.
     pub ledger: &'a TermLedger<L>,
-    /// The Pods, as they were last seen.
     pub cache: &'a Cache,
-    /// What the list has shown.
     pub list: &'a SharedList,
-    /// What the ledger holds for ordinals in the pool.
+    /// The pool's addresses that the ledger reserves for ordinals.
     pub held: &'a BTreeMap<IpAddr, Held>,
 }
 
 impl<L: Ledger> DisplacedPods<'_, L> {
-    /// The displaced Pods. `is_observed` says whether the ledger knows the entries of others already.
+    /// `is_observed` says whether the ledger has already recorded the other writers' entries.
     pub fn find(&self, entries: &[Entry], ownership: &[Ownership], is_observed: bool) -> BTreeSet<Key> {
         let others =
             || entries.iter().zip(ownership).filter(|(_, it)| **it == Ownership::Others).map(|(entry, _)| entry);
         let taken: BTreeSet<IpAddr> = others().map(|entry| entry.address).collect();
-        // Ordinals that another writer gives an address, and the ledger does not know it yet.
+        // Ordinals to which another writer has given an address that the ledger has not recorded yet.
         let renamed: BTreeSet<&OrdinalId> =
             others().filter(|_| !is_observed).filter_map(|entry| entry.ordinal.as_ref()).collect();
         let mut displaced = BTreeSet::new();
@@ -54,9 +51,8 @@ impl<L: Ledger> DisplacedPods<'_, L> {
         displaced
     }
 
-    /// Whether the bound Pod cannot be using an address: the list has never shown it as the ordinal's, and either the
-    /// Pod runs with other addresses, or it has none yet and the ledger holds the address only since this session
-    /// began.
+    /// Whether the bound Pod cannot be using an address: the status has never listed it for the ordinal, and either the
+    /// Pod has other IPs, or it has none yet and the address was granted during this leader session.
     fn never_used(&self, address: IpAddr, held: &Held) -> bool {
         let Some((key, uid)) = &held.pod else { return true };
         let Some(live) = self.cache.get(key).filter(|live| live.uid == *uid) else { return false };
@@ -66,8 +62,8 @@ impl<L: Ledger> DisplacedPods<'_, L> {
         is_unused && !self.list.has_shown(address, &held.ordinal)
     }
 
-    /// Whether unbinding the Pod frees no address that it may use: its ordinal is wanted, and the Pod has never used
-    /// any of the ordinal's former addresses.
+    /// Whether unbinding the Pod frees no address that it may use: its ordinal is within the replica range, and the Pod
+    /// has never used any of the ordinal's superseded addresses.
     fn loses_nothing(&self, (id, ordinal): &OrdinalId) -> bool {
         let former: Option<Vec<IpAddr>> = self.ledger.read(|ledger| {
             let tables = ledger.tables();

@@ -11,22 +11,21 @@ use serde_json::Value;
 /// An ordinal of a StatefulSet.
 pub type OrdinalId = (StatefulSetId, u32);
 
-/// One entry that can be read.
+/// A valid entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its place in the list.
+    /// The index in the list.
     pub at: usize,
-    /// Its address.
     pub address: IpAddr,
     /// The ordinal that it is reserved for.
     pub ordinal: Option<OrdinalId>,
     /// The namespace and name of the Pod that uses it.
     pub pod: Option<(Name, Name)>,
-    /// Its owner, for people.
+    /// A human-readable name of the owner.
     pub owner: Name,
 }
 
-/// The entries of a list, and what is wrong with those that cannot be read.
+/// Returns the valid entries, and an error message for each invalid one.
 pub fn read(status: &Value) -> (Vec<Entry>, Vec<String>) {
     let mut entries: Vec<Entry> = Vec::new();
     let mut addresses = BTreeSet::new();
@@ -61,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_that_cannot_be_read_are_reported() {
+    fn invalid_entries_are_reported() {
         let status = json!({"ipAddresses": [
             {"ipAddress": "10.0.0.2", "owner": {"pod": {"name": "p", "namespace": "db", "containerID": "c"}}},
             {"ipAddress": "ten", "owner": {}},

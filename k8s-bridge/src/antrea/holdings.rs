@@ -12,15 +12,14 @@ use super::entries::OrdinalId;
 /// An address that the ledger holds for an ordinal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// The ordinal.
     pub ordinal: OrdinalId,
     /// The key and the UID of the Pod that is bound to the ordinal.
     pub pod: Option<(Key, Name)>,
-    /// Whether the ordinal keeps the address only as long as the Pod may use it.
+    /// Whether the address was replaced, and is kept only while the Pod may use it.
     pub former: bool,
     /// Whether the Pod uses the address, as far as the ledger knows.
     pub used: bool,
-    /// The revision from which the ledger has held it.
+    /// The revision of the grant.
     pub since: u64,
 }
 

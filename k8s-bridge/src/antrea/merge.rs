@@ -8,22 +8,21 @@ use serde_json::{Map, Value};
 
 use super::shared_list::Missing;
 
-/// A list with its changes.
+/// The result of a merge.
 #[derive(Debug, Default, PartialEq)]
 pub struct Merged {
     /// The whole status. `None` if nothing is to be written.
     pub status: Option<Value>,
-    /// The entries that it has more than before.
+    /// The added entries.
     pub added: Vec<Missing>,
     /// StatefulSets whose entries do not fit, and how many entries each has. None of them is added.
     pub too_large: BTreeMap<StatefulSetId, usize>,
 }
 
-/// Removes the entries at the places `released`, and adds missing ones behind the rest. Everything else stays as it is.
+/// Removes the entries at the indexes `released`, and appends the missing ones. Everything else is preserved.
 ///
-/// The entries of a StatefulSet are added together or not at all. The StatefulSet that has held its addresses the
-/// longest goes first. Those in `held_back` get none yet. Nothing is added that makes the status larger than `largest`
-/// bytes.
+/// A StatefulSet's entries are added all or none, and the StatefulSet with the oldest grant goes first. StatefulSets in
+/// `held_back` are skipped. Nothing is added that makes the status larger than `largest` bytes.
 pub fn merge(
     status: &Value,
     released: &BTreeSet<usize>,

@@ -16,12 +16,12 @@ use crate::ledger::{Ledger, Unproposed};
 use crate::mirror::Next;
 use crate::watch::Cache;
 
-/// The pause after a proposal without an outcome.
+/// The delay before a failed proposal is retried.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The most Pods that are rebound in one entry.
 const REBOUND_MAX: usize = 64;
 
-/// Reports to the ledger the list entries that it lacks, and rebinds displaced Pods.
+/// Records the list's new entries in the ledger, and rebinds displaced Pods.
 pub async fn observe<L: Ledger>(
     ledger: &TermLedger<L>,
     cache: &Cache,
@@ -38,7 +38,7 @@ pub async fn observe<L: Ledger>(
     let actions = unbind.into_iter().chain([observe]).chain(bind).collect();
     match ledger.propose(actions).await {
         Ok(outcomes) => {
-            // What does not fit into one entry is proposed again.
+            // The part that did not fit into one entry is proposed again.
             let observed = outcomes.get(at).and_then(|outcome| outcome.as_ref().ok());
             let is_more = observed.is_some_and(|outcome| outcome.waiting.contains(&Waiting::Queued));
             for rejection in outcomes.into_iter().filter_map(Result::err) {

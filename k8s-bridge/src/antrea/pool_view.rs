@@ -22,29 +22,28 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Cache;
 
-/// One version of a pool.
+/// One version of a pool, compared with the ledger.
 pub struct PoolView {
-    /// The pool.
     pub live: Arc<Live>,
     entries: Vec<Entry>,
     ownership: Vec<Ownership>,
     held: BTreeMap<IpAddr, Held>,
     /// The ledger's revision when `held` was read.
     pub revision: Revision,
-    /// What Antrea's allocator can give from the pool as it is written.
+    /// The ranges that Antrea's allocator uses with the pool's current spec.
     usable: Vec<Range>,
-    /// Entries that nobody can use, and why.
+    /// An error message for each invalid entry.
     pub bad_entries: BTreeSet<String>,
-    /// What the ledger does not know yet of the list.
+    /// The changes of the list that the ledger has not recorded yet.
     pub unobserved: Observe,
-    /// Whether the ledger knows the list, and no Pod is displaced.
+    /// Whether the ledger has recorded the whole list, and no Pod is displaced.
     pub is_observed: bool,
     /// Pods that are bound to an address which another owner has.
     pub displaced: BTreeSet<Key>,
 }
 
 impl PoolView {
-    /// Looks at a version of a pool. `None` if the ledger does not know this pool.
+    /// `None` if the ledger does not know this pool.
     pub fn new<L: Ledger>(
         ledger: &TermLedger<L>,
         cache: &Cache,
@@ -96,8 +95,8 @@ impl PoolView {
         })
     }
 
-    /// Whether a reservation may wait for the ledger to learn what it does not know of the list: because another writer
-    /// has an entry for one of its ordinals or with one of its addresses, or because addresses are free now.
+    /// Whether a reservation may be waiting for the unrecorded changes: another writer has an entry for one of its
+    /// ordinals or addresses, or addresses have become free.
     pub fn is_awaited<L: Ledger>(&self, ledger: &TermLedger<L>) -> bool {
         let mut others = self.entries.iter().zip(&self.ownership).filter(|(_, it)| **it == Ownership::Others);
         let waits = || ledger.read(|ledger| ledger.tables().reservations().values().any(|row| row.waiting.is_some()));
@@ -106,8 +105,8 @@ impl PoolView {
             || !self.unobserved.gone.is_empty() && waits()
     }
 
-    /// The list with the entries that it lacks, and without those that were released. Also says of each StatefulSet why
-    /// the list lacks addresses that its ordinals have.
+    /// The list with the missing entries added and the released ones removed. Also returns, for each StatefulSet with
+    /// unlisted addresses, the reason.
     pub fn merged(&self, list: &SharedList) -> (Merged, BTreeMap<StatefulSetId, Lacking>) {
         let mut listed: BTreeMap<IpAddr, Ownership> = BTreeMap::new();
         let mut released = BTreeSet::new();
@@ -125,7 +124,7 @@ impl PoolView {
         let mut lacking: BTreeMap<StatefulSetId, Lacking> = BTreeMap::new();
         for (address, held) in &self.held {
             if held.former && !held.used && !list.has_shown(*address, &held.ordinal) {
-                // The address was superseded before anybody could learn of it.
+                // The address was superseded before it was ever listed.
                 continue;
             }
             // The Pod is about to be bound to another address.
@@ -162,26 +161,25 @@ impl PoolView {
     }
 }
 
-/// Why the list lacks addresses of a StatefulSet. The later ones matter more.
+/// Why a StatefulSet's addresses are not in the list, in ascending order of severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lacking {
     /// They are about to be written.
     Unwritten,
-    /// The list gives this one to another owner. The ledger is about to learn of that, and to replan.
+    /// The list assigns this address to another owner. The ledger is about to record that, and to replan.
     Taken(IpAddr),
-    /// Antrea's allocator does not give this one from the pool as it is written now.
+    /// This address is outside the ranges that Antrea's allocator uses with the current spec.
     Outside(IpAddr),
-    /// So many entries would make the status too large.
+    /// This many entries would make the status too large.
     NoRoom(usize),
 }
 
 impl Lacking {
-    /// Whether it lasts until somebody acts.
+    /// Whether it persists until an operator acts.
     pub fn lasts(self) -> bool {
         matches!(self, Lacking::Outside(_) | Lacking::NoRoom(_))
     }
 
-    /// The reason in one line, for people.
     pub fn why(self, pool: &Key) -> String {
         match self {
             Lacking::Unwritten => format!("the status of {pool} does not list the reserved addresses yet"),
@@ -200,7 +198,7 @@ impl Lacking {
     }
 }
 
-/// What Antrea's allocator can give from a pool as it is written. Nothing if the pool cannot be read.
+/// The ranges that Antrea's allocator uses with the pool's current spec. Empty if the pool is invalid.
 fn usable(live: &Live, accepted: Accepted) -> Vec<Range> {
     let translated = live.object.as_ref().ok().and_then(|pool| translate_over(accepted, pool, None).ok());
     match translated.and_then(|translated| translated.action) {

@@ -16,31 +16,30 @@ use serde_json::Value;
 use super::entries::{Entry, OrdinalId};
 use super::holdings::Held;
 
-/// Who owns an entry.
+/// The owner of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ownership {
     /// Holdfast's own: the ledger holds the address for the ordinal that the entry names.
     Ours,
     /// Holdfast's own, but the ledger has released the address and no Pod uses it. The entry is to be removed.
     Released,
-    /// Another owner's.
+    /// Another writer's.
     Others,
 }
 
-/// An entry of Holdfast's that the list lacks.
+/// An entry of Holdfast's that is missing from the list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Missing {
-    /// The address.
     pub address: IpAddr,
     /// The ordinal that the address is held for.
     pub ordinal: OrdinalId,
     /// The entry, as it is to be written.
     pub entry: Value,
-    /// The revision from which the ledger has held the address.
+    /// The revision of the grant.
     pub since: u64,
 }
 
-/// What one leader session knows of the list of one pool.
+/// The entries that Holdfast owns in one pool's list, during one leader session.
 #[derive(Debug, Default)]
 pub struct SharedList {
     own: BTreeMap<(IpAddr, OrdinalId), Own>,
@@ -60,11 +59,10 @@ struct Own {
 }
 
 impl SharedList {
-    /// Says of each entry of this version whose it is.
+    /// Returns the owner of each entry of this version.
     ///
-    /// `held` is what the ledger holds for ordinals in the pool. `was_held` says whether the ledger held an address for
-    /// an ordinal before, by its history. It is asked only about the first version, which a previous leader may have
-    /// written.
+    /// `held` has the pool's addresses that the ledger reserves for ordinals. `was_held` looks up an earlier grant in
+    /// the ledger's history. It is called only for the first version, which a previous leader may have written.
     pub fn ownership(
         &mut self,
         status: &Value,
@@ -114,13 +112,11 @@ impl SharedList {
         ownership
     }
 
-    /// Whether the list has ever shown this address as this ordinal's, as far as is known.
     pub fn has_shown(&self, address: IpAddr, ordinal: &OrdinalId) -> bool {
         self.own.contains_key(&(address, ordinal.clone()))
     }
 
-    /// The entry for an address that the list lacks. If the list had an entry before and the same Pod is still bound,
-    /// the entry is as it was.
+    /// Builds a missing entry. If it was listed before and the same Pod is still bound, it is restored unchanged.
     pub fn entry(&self, address: IpAddr, held: &Held) -> Value {
         let last = self.own.get(&(address, held.ordinal.clone())).map(|own| &own.last);
         let pod = |entry: &Value| {
@@ -131,7 +127,7 @@ impl SharedList {
         last.filter(same_pod).cloned().unwrap_or_else(|| reserved(address, &held.ordinal))
     }
 
-    /// Notes that these entries are about to be written over this version. The answer may get lost.
+    /// Records entries before they are written over this version, because the response may get lost.
     pub fn intend(&mut self, version: &Name, missing: &[Missing]) {
         for Missing { address, ordinal, entry, .. } in missing {
             let own = Own { last: entry.clone(), version: version.clone(), is_listed: true };
@@ -139,7 +135,7 @@ impl SharedList {
         }
     }
 
-    /// Notes that these entries were not written. `shown` has the addresses that the list had shown before.
+    /// Rolls back entries whose write failed. `listed_before` has the addresses that were listed before that write.
     pub fn withdraw(&mut self, missing: &[Missing], shown: &BTreeSet<IpAddr>) {
         for Missing { address, ordinal, .. } in missing {
             let key = (*address, ordinal.clone());
@@ -151,7 +147,7 @@ impl SharedList {
         }
     }
 
-    /// Of these entries, the addresses that the list has ever shown as the ordinal's.
+    /// The addresses of these entries that were ever listed for their ordinals.
     pub fn shown(&self, missing: &[Missing]) -> BTreeSet<IpAddr> {
         missing.iter().filter(|it| self.has_shown(it.address, &it.ordinal)).map(|it| it.address).collect()
     }
@@ -306,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_a_former_leader_are_known_by_the_history_in_the_first_version_only() {
+    fn a_previous_leaders_entries_are_recognized_by_history_in_the_first_version_only() {
         let none = held(&[]);
         let mut pool = Pool::new();
         assert_eq!(pool.read_version(11, &[own(2, "s", 0)], &none, true), [Ownership::Released]);

@@ -23,12 +23,12 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Failure, Next, Pass, Strategy, put_status};
 
-/// How often the list is written in one pass if others write it meanwhile.
+/// The most writes in one pass while they fail with conflicts.
 const ATTEMPTS: usize = 16;
-/// The pause after so many attempts, so that other writers get through.
+/// The delay after that many conflicts, so that other writers get through.
 const BREATH: Duration = Duration::from_millis(20);
-/// The ledger learns of the changes of others to one list at most this often, unless a reservation may wait for them.
-/// Agents change the list with each Pod, and each observation is an entry of the log.
+/// The minimum interval between two observations of one list, unless a reservation may be waiting for one. Agents
+/// change the list for each Pod, and each observation is a log entry.
 const GATHERED: Duration = Duration::from_millis(100);
 
 /// Adds and removes Holdfast's entries in the lists of IPPools. Nothing else is written in this mode.
@@ -36,13 +36,13 @@ pub struct Antrea<L> {
     ledger: TermLedger<L>,
 }
 
-/// What is remembered of one pool.
+/// The state of one pool between passes.
 #[derive(Debug, Default)]
 pub struct Remembered {
     list: SharedList,
-    /// Entries that nobody can use, of which people were warned.
+    /// The invalid entries that have been reported.
     bad_entries: BTreeSet<String>,
-    /// When the ledger last learnt of changes to the list.
+    /// When the list was last recorded in the ledger.
     observed_at: Option<Instant>,
 }
 
@@ -64,7 +64,7 @@ impl<L: Ledger> Strategy for Antrea<L> {
             tell_lacking(pass, view.revision, lacking);
             let Some(status) = merged.status else { return self.observe(pass, &view).await };
             let bytes = json_bytes(&status);
-            // The agents wait for an entry before they start a Pod. Nobody waits for the end of one.
+            // Agents wait for a new entry before they start a Pod. Nothing waits for a removal.
             let namespaces: BTreeSet<Name> =
                 merged.added.iter().map(|added| added.ordinal.0.namespace.clone()).collect();
             let awaited = if namespaces.is_empty() { Awaited::ByNobody } else { Awaited::ByPods(namespaces) };
@@ -103,7 +103,6 @@ impl<L: Ledger> Strategy for Antrea<L> {
 }
 
 impl<L: Ledger> Antrea<L> {
-    /// Writes what this ledger says.
     pub fn new(ledger: TermLedger<L>) -> Antrea<L> {
         Antrea { ledger }
     }
@@ -143,8 +142,8 @@ fn warn_bad_entries(pass: &mut Pass<Remembered>, view: &PoolView) {
     pass.state.memory.bad_entries.clone_from(&view.bad_entries);
 }
 
-/// Notes which StatefulSets have addresses that the list lacks, so that their Reservations say so. Warns of those for
-/// which somebody has to act.
+/// Records the StatefulSets whose addresses are not listed, so that their Reservations report it. Emits a Warning where
+/// an operator must act.
 fn tell_lacking(pass: &Pass<Remembered>, revision: Revision, lacking: BTreeMap<StatefulSetId, Lacking>) {
     let (context, pool) = (&pass.context, &pass.key);
     let lack = |lacking: Lacking| Lack { why: lacking.why(pool), lasts: lacking.lasts() };

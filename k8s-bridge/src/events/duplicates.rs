@@ -1,4 +1,4 @@
-//! Reports running Pods that show the same IP, whichever IPAM gave it to them.
+//! Reports running Pods that have the same IP, whichever IPAM allocated it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,12 +21,12 @@ use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// The end of a Pod may show a moment after the start of the next one with its IP.
+/// A Pod's termination may be reported just after the start of the next Pod with its IP.
 const GRACE: Duration = Duration::from_secs(5);
 /// The most Pods of one IP that get an Event.
 const PODS_MAX: usize = 8;
 
-/// Where an IP must be unique.
+/// The scope in which an IP must be unique.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
     Pool(Name),

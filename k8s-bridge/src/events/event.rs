@@ -5,31 +5,28 @@ use holdfast_k8s_objects::reasons::{EventReason, Urgency};
 use holdfast_statemachine::Name;
 use jiff::Timestamp;
 
-/// What the bridge says about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The object.
     pub about: Key,
-    /// Its UID. It is empty if it is not known.
+    /// The object's UID, or empty if it is unknown.
     pub uid: Name,
-    /// Why it is said.
     pub reason: EventReason,
-    /// One line, for people.
+    /// A human-readable line.
     pub note: String,
-    /// Which Events go before it.
+    /// Decides the order of writes.
     pub urgency: Urgency,
-    /// If it repeats an earlier one: when that was to be repeated. Every leader comes to the same time.
+    /// For a repetition, its scheduled time. Every leader computes the same one.
     pub due: Option<Timestamp>,
 }
 
 impl Event {
-    /// An Event that says something for the first time.
+    /// Creates a first occurrence.
     pub fn new(about: Key, uid: Name, reason: EventReason, note: String) -> Event {
         Event { about, uid, reason, note, urgency: reason.urgency(), due: None }
     }
 
-    /// The same Event as a repeat of one that this or a previous leader has emitted. `due` is when it was to be
-    /// repeated, if it was.
+    /// Marks the Event as a repetition of one that this or a previous leader emitted. `due` is its scheduled time, if
+    /// any.
     pub fn again(self, due: Option<Timestamp>) -> Event {
         Event { urgency: Urgency::Remember, due, ..self }
     }

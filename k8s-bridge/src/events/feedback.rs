@@ -15,20 +15,17 @@ use crate::events::Recorder;
 /// The channels through which one leader session reports to users.
 #[derive(Debug)]
 pub struct Feedback {
-    /// Takes Events.
     pub recorder: Recorder,
-    /// The state of the bridge.
     pub report: Arc<Report>,
-    /// The objects whose current spec is not in effect, and since when. Their conditions say so.
+    /// The objects whose current spec is rejected, and since when. Their conditions report it.
     refusals: Mutex<BTreeMap<Key, (Refusal, Timestamp)>>,
-    /// The IPPools of which two Pods use one IP, each with a message.
+    /// The IPPools in which two Pods use one IP, each with a message.
     duplicates: Mutex<BTreeMap<Key, String>>,
-    /// Addresses that Antrea's agents do not know.
+    /// Reserved addresses that Antrea's agents cannot see yet.
     pub unlisted: Unlisted,
 }
 
 impl Feedback {
-    /// No object is refused yet.
     pub fn new(recorder: Recorder, report: Arc<Report>) -> Feedback {
         Feedback {
             recorder,
@@ -39,17 +36,15 @@ impl Feedback {
         }
     }
 
-    /// Why an object is refused, if it is.
     pub fn refusal(&self, key: &Key) -> Option<Refusal> {
         self.refusals.lock().get(key).map(|(refusal, _)| refusal.clone())
     }
 
-    /// Every object that is refused, and since when.
     pub fn refused(&self) -> Vec<(Key, Timestamp)> {
         self.refusals.lock().iter().map(|(key, (_, since))| (key.clone(), *since)).collect()
     }
 
-    /// Notes that an object has been refused since this time. Returns whether that is new.
+    /// Returns whether the refusal is new or has changed.
     pub fn refuse(&self, key: &Key, refusal: Refusal, since: Timestamp) -> bool {
         let message = refusal.message.clone();
         let mut refusals = self.refusals.lock();
@@ -62,7 +57,7 @@ impl Feedback {
         true
     }
 
-    /// Notes that an object is not refused. Returns whether that is new.
+    /// Returns whether the object was refused before.
     pub fn accept(&self, key: &Key) -> bool {
         let is_new = self.refusals.lock().remove(key).is_some();
         if is_new {

@@ -19,26 +19,26 @@ const BLOCKS_MAX: usize = 8;
 /// One address of an ordinal.
 type Held = (PoolId, IpAddr, u32);
 
-/// What happened to a StatefulSet.
+/// The changes of one StatefulSet in one entry.
 #[derive(Default)]
 struct SetChanges {
     granted: Vec<Held>,
-    /// Former addresses that the ordinals are to use again.
+    /// Superseded addresses that become current again.
     regained: Vec<Held>,
-    /// Addresses that became former ones.
+    /// Addresses that were replaced, and are kept while Pods use them.
     superseded: Vec<Held>,
     released: Vec<Held>,
     waits: Vec<Waiting>,
-    /// Whether it waited, and no longer does.
+    /// Whether its wait has ended.
     is_met: bool,
 }
 
-/// What happened to an Egress.
+/// The changes of one Egress in one entry.
 #[derive(Default)]
 struct EgressChanges {
     granted: BTreeMap<IpAddr, PoolId>,
     released: BTreeSet<IpAddr>,
-    /// The Node that each address left, the Node that it is on, and why it moved.
+    /// The previous Node, the new Node and the reason of each move.
     moved: BTreeMap<IpAddr, (Option<Name>, Option<Name>, MoveReason)>,
     waits: Vec<Waiting>,
     gone: bool,
@@ -48,11 +48,11 @@ struct EgressChanges {
 struct Changes {
     sets: BTreeMap<StatefulSetId, SetChanges>,
     egresses: BTreeMap<Name, EgressChanges>,
-    /// Those of pools and Pods, which need no merging.
+    /// The Events of pools and Pods, which need no merging.
     others: Vec<Event>,
 }
 
-/// The Events that the changes of one entry lead to. Their UIDs are empty: the changes do not have them.
+/// The Events for the changes of one entry. Their UIDs are empty, because changes have none.
 pub fn from_changes(changes: &[Change], why_excluded: impl Fn(&Name) -> Option<String>) -> Vec<Event> {
     let mut all = Changes::default();
     for change in changes {
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_wait_is_told() {
+    fn the_end_of_a_wait_emits_an_event() {
         let id = StatefulSetId { namespace: "db".into(), name: "pg".into() };
         let object = || ObjectId::Reservation(id.clone());
         let met = || Event::Met { object: object(), item: None };

@@ -18,7 +18,7 @@ use crate::watch::Objects;
 
 /// A report ends this long after its agent's last heartbeat. That outlasts a restart of the agent.
 const EXPIRY: Duration = Duration::from_mins(1);
-/// The least time between the Events of one Node, however often its problems change.
+/// The minimum interval between the Events of one Node, however often its problems change.
 const RATE_LIMIT: Duration = Duration::from_secs(10);
 /// The API server forgets an Event after an hour.
 const REPEAT: Duration = Duration::from_mins(30);
@@ -43,7 +43,7 @@ struct Reported {
 }
 
 impl Reported {
-    /// Whether Events are to be emitted now. If so, they count as emitted.
+    /// Whether Events are due. If so, marks them as emitted.
     fn take_due(&mut self) -> bool {
         let is_due = self.emitted.as_ref().is_none_or(|(problems, at)| {
             self.at.saturating_duration_since(*at) >= if *problems == self.problems { REPEAT } else { RATE_LIMIT }
@@ -56,7 +56,7 @@ impl Reported {
 }
 
 impl NodeProblems {
-    /// Begins a leader session.
+    /// Resets the state for a new leader session.
     pub(crate) fn begin(&self, objects: &Arc<Objects>, feedback: &Arc<Feedback>) {
         let (objects, feedback) = (Arc::downgrade(objects), Arc::downgrade(feedback));
         *self.0.lock() = State { objects, feedback, nodes: BTreeMap::new() };
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_is_listed_until_it_is_solved_or_its_agent_is_silent() {
+    fn a_problem_is_listed_until_it_is_solved_or_heartbeats_stop() {
         let (all, start) = (NodeProblems::default(), Instant::now());
         for node in ["a", "b"] {
             all.report(&node.into(), vec!["no uplink".to_owned()], start);

@@ -10,22 +10,22 @@ use tracing::{debug, info};
 use super::event::Event;
 use crate::diagnostics::report::Report;
 
-/// The most Events of one urgency that wait to be written. At the writer's rate that is less than a minute's worth.
+/// The queue length for each priority. The writer drains it in less than a minute.
 const WAITING_MAX: usize = 1_024;
 
 type Recorded = (Timestamp, Event);
 
-/// Events that wait to be written, with the time of each.
+/// The receiving ends of the Event queues. Each Event comes with its time.
 pub struct Unwritten {
-    /// Those after which somebody has to act.
+    /// Events that require action.
     pub act: mpsc::Receiver<Recorded>,
-    /// Those that say what has happened.
+    /// Informational Events.
     pub know: mpsc::Receiver<Recorded>,
-    /// Those that people may know.
+    /// Repetitions of Events that users may have seen.
     pub remember: mpsc::Receiver<Recorded>,
 }
 
-/// Takes Events without waiting.
+/// Queues Events without blocking.
 #[derive(Debug)]
 pub struct Recorder {
     act: mpsc::Sender<Recorded>,
@@ -35,7 +35,6 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A recorder, and the end from which its Events are written.
     pub fn new(report: Arc<Report>) -> (Recorder, Unwritten) {
         let (act, to_act) = mpsc::channel(WAITING_MAX);
         let (know, to_know) = mpsc::channel(WAITING_MAX);
@@ -43,8 +42,7 @@ impl Recorder {
         (Recorder { act, know, remember, report }, Unwritten { act: to_act, know: to_know, remember: to_remember })
     }
 
-    /// Logs an Event, and hands it to the writer. Returns whether there was room: it is dropped, and counted, if too
-    /// many of its urgency wait.
+    /// Logs an Event and queues it. If its queue is full, drops and counts it, and returns `false`.
     pub fn record(&self, event: Event) -> bool {
         let queue = match event.urgency {
             Urgency::Act => &self.act,
@@ -59,10 +57,9 @@ impl Recorder {
         has_room
     }
 
-    /// Waits for room among the Events that people may know. So thousands of repetitions that are due together are
-    /// written one after another, and none is dropped.
+    /// Waits for space in the queue of repetitions, so that none is dropped when thousands fall due together.
     pub async fn room(&self) {
-        // The writer ends with the leader session, and whoever waits here does, too.
+        // The writer ends with the leader session, and so does the caller.
         drop(self.remember.reserve().await);
     }
 }

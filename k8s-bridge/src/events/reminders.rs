@@ -22,7 +22,7 @@ use crate::watch::Objects;
 
 /// How far a new leader looks back. It is the longest time between two scans by the previous leader.
 const LOOK_BACK: Duration = Duration::from_mins(1);
-/// The most reservations that are read at once, because no entry is applied meanwhile.
+/// The most reservations in one read, because a read blocks the apply loop.
 const CHUNK: usize = 1_000;
 
 /// Re-emits Events during one leader session.
@@ -33,7 +33,6 @@ pub struct Reminders<L> {
 }
 
 impl<L: Ledger> Reminders<L> {
-    /// Reminders of the waits in this ledger, and of the refusals in this feedback.
     pub fn new(ledger: TermLedger<L>, objects: Arc<Objects>, feedback: Arc<Feedback>) -> Reminders<L> {
         Reminders { ledger, objects, feedback }
     }
@@ -51,8 +50,7 @@ impl<L: Ledger> Reminders<L> {
         }
     }
 
-    /// Re-emits every Event that fell due in an interval, whose start is exclusive and whose end is inclusive. This
-    /// takes as long as it takes to write these Events.
+    /// Re-emits every Event that fell due in `(after, until]`. Blocks while the Event queue is full.
     async fn remind(&self, after: Timestamp, until: Timestamp) {
         let due = |since| last_due(since, until).filter(|due| *due > after);
         let refused = self.feedback.refused().into_iter().filter_map(|(key, since)| Some((key, due(since)?)));
@@ -80,8 +78,8 @@ impl<L: Ledger> Reminders<L> {
         self.feedback.recorder.record(Event::new(key, uid, reason, note).again(Some(due)));
     }
 
-    /// The StatefulSets that wait and are due. A wait counts from the last change of its row. Every leader has the same
-    /// row.
+    /// The waiting StatefulSets whose reminder is due. A wait counts from the last change of its row, which is the same
+    /// on every leader.
     fn waiting(&self, due: impl Fn(Timestamp) -> Option<Timestamp>) -> Vec<(StatefulSetId, Timestamp)> {
         let unlisted = self.feedback.unlisted.lasting();
         let is_due = |id: &StatefulSetId, row: &ReservationRow| {
@@ -160,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_is_told_again_with_the_numbers_of_now_until_it_is_over() {
+    async fn a_wait_is_repeated_with_current_numbers_until_it_ends() {
         let ledger = InMemory::new();
         declare::<IpPools>(
             &ledger,
@@ -195,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_is_told_again_until_the_object_is_accepted() {
+    async fn a_refusal_is_repeated_until_the_object_is_accepted() {
         let mut leader = elected(&InMemory::new());
         let key = Key::stateful_set(&StatefulSetId { namespace: "db".into(), name: "pg".into() });
         let refusal = Refusal { reason: ConditionReason::MALFORMED, message: "no".into(), generation: None };

@@ -1,16 +1,16 @@
-//! The schedule on which lasting Warning Events are repeated.
+//! The schedule on which persistent Warning Events are repeated.
 
 use jiff::{SignedDuration, Timestamp};
 
-/// The pause before the first repetition. The next one is twice as long.
+/// The interval before the first repetition. It then doubles.
 const FIRST: SignedDuration = SignedDuration::from_mins(10);
-/// The longest pause. The API server forgets an Event after an hour by default, so there is always one.
+/// The longest interval. It is below the default Event TTL of one hour, so one Event always exists.
 const LONGEST: SignedDuration = SignedDuration::from_mins(40);
 
-/// The newest time, at or before `now`, at which something is to be repeated that has lasted since `since`: after 10,
-/// 30 and 70 minutes, and then every 40. `None` before the first.
+/// The latest scheduled repetition at or before `now`: 10, 30 and 70 minutes after `since`, and then every 40. `None`
+/// before the first.
 ///
-/// It depends on nothing that a leader remembers, so every leader repeats at the same times.
+/// It depends on no leader state, so every leader repeats at the same times.
 pub fn last_due(since: Timestamp, now: Timestamp) -> Option<Timestamp> {
     let (mut due, mut pause) = (since.checked_add(FIRST).ok()?, FIRST * 2);
     if now < due {
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pauses_grow_up_to_a_bound_below_the_life_of_an_event() {
+    fn intervals_grow_to_a_maximum_below_the_event_ttl() {
         let at = |minutes: i64| Timestamp::from_second(1_796_025_600 + 60 * minutes).expect("is a time");
         let due = |minutes| last_due(at(0), at(minutes)).map(|due| due.duration_since(at(0)).as_mins());
         let times: Vec<i64> = (0..=200).filter(|minutes| due(*minutes) == Some(*minutes)).collect();

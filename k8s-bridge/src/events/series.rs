@@ -9,12 +9,12 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::event::Event;
 
-/// An Event that is repeated within this time is counted. After it, a new one is written.
+/// A repetition within this window increments the series. A later one creates a new Event.
 const SPAN: SignedDuration = SignedDuration::from_mins(6);
-/// The count of an Event is written at most once in this time.
+/// The minimum interval between two updates of a series count.
 const PAUSE: SignedDuration = SignedDuration::from_secs(5);
 
-/// What two Events have in common if one repeats the other.
+/// The fields that are equal in all Events of a series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
     about: Key,
@@ -24,27 +24,22 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The identity of an Event.
     pub fn of(event: &Event) -> Identity {
         let Event { about, uid, reason, note, .. } = event;
         Identity { about: about.clone(), uid: uid.clone(), reason: *reason, note: note.clone() }
     }
 }
 
-/// An Event that the API server has.
+/// An Event that was created in the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
     /// How often it was recorded.
     pub count: i32,
     /// When it was last recorded.
     pub last: Timestamp,
-    /// The count that the API server has.
     shown: i32,
-    /// When that count was written.
     shown_at: Timestamp,
 }
 
@@ -55,12 +50,11 @@ pub struct Series {
 }
 
 impl Series {
-    /// Whether an Event repeats one that was written.
     pub fn has(&self, identity: &Identity, now: Timestamp) -> bool {
         self.written.get(identity).is_some_and(|it| now.duration_since(it.last) < SPAN)
     }
 
-    /// Counts an Event if it repeats one that was written. Returns whether it does. If not, it is to be written.
+    /// Increments the series of an Event. Returns `false` if there is none, and the Event must be created.
     pub fn count(&mut self, identity: &Identity, now: Timestamp) -> bool {
         match self.written.get_mut(identity).filter(|it| now.duration_since(it.last) < SPAN) {
             Some(written) => {
@@ -72,18 +66,18 @@ impl Series {
         }
     }
 
-    /// Notes an Event that was written. Those that can no longer be repeated are forgotten.
+    /// Records a created Event, and drops the series that have expired.
     pub fn add(&mut self, identity: Identity, namespace: String, name: String, now: Timestamp) {
         self.written.retain(|_, it| it.count > it.shown || now.duration_since(it.last) < SPAN);
         self.written.insert(identity, Written { namespace, name, count: 1, last: now, shown: 1, shown_at: now });
     }
 
-    /// When the next count is to be written, if one is.
+    /// When the next count update is due, if any.
     pub fn next(&self) -> Option<Timestamp> {
         self.with_new_count().map(|(_, written)| written.shown_at + PAUSE).min()
     }
 
-    /// Takes an Event whose count is to be written now.
+    /// Takes a series whose count update is due.
     pub fn due(&mut self, now: Timestamp) -> Option<Written> {
         let (identity, _) = self.with_new_count().find(|(_, it)| it.shown_at + PAUSE <= now)?;
         let identity = identity.clone();
@@ -112,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn repetitions_are_counted_and_the_count_is_written_now_and_then() {
+    fn repetitions_are_counted_and_count_updates_are_rate_limited() {
         let mut series = Series::default();
         let identity = Identity::of(&event("overlap"));
         assert!(!series.count(&identity, at(0)));

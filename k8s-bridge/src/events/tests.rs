@@ -15,8 +15,7 @@ fn event(reason: EventReason, note: &str) -> Event {
     Event::new(Key::cluster(Kind::Egress, "web".into()), "u".into(), reason, note.to_owned())
 }
 
-/// Writes Events as a new leader session does, until it has made so many requests. Returns the reason and the answer of
-/// each.
+/// Runs a new leader's Event writer for `requests` requests. Returns the reason and the status code of each.
 async fn written(api: &Api, events: Vec<Event>, requests: usize) -> Vec<(String, u16)> {
     let report = Arc::new(Report::default());
     let (recorder, unwritten) = Recorder::new(report.clone());
@@ -34,7 +33,7 @@ async fn written(api: &Api, events: Vec<Event>, requests: usize) -> Vec<(String,
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_matters_is_written_first_when_the_budget_is_short() {
+async fn urgent_events_are_written_first_under_the_rate_limit() {
     // More than a burst, and the least urgent are recorded first.
     let reasons = [(EventReason::AddressNotUsed, 500), (EventReason::Reserved, 150), (EventReason::Waiting, 150)];
     let numbered = |(reason, count): (EventReason, usize)| (0..count).map(move |n| event(reason, &n.to_string()));
@@ -48,7 +47,7 @@ async fn what_matters_is_written_first_when_the_budget_is_short() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_former_leader_told_is_told_once_and_what_happens_again_is_told_again() {
+async fn a_previous_leaders_event_is_deduplicated_and_a_recurrence_is_not() {
     let api = Api::new();
     let events = || vec![event(EventReason::AddressNotUsed, "runs"), event(EventReason::Moved, "a to b")];
     let answers =

@@ -10,51 +10,49 @@ use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::{Name, Revision};
 use parking_lot::Mutex;
 
-/// What the lists of all IPPools lack, during one leader session.
+/// The reserved addresses that are missing from each IPPool's status, during one leader session.
 #[derive(Debug, Default)]
 pub struct Unlisted(Mutex<BTreeMap<Name, Compared>>);
 
-/// What one list lacked when it was last compared with the ledger.
+/// The last comparison of one pool's status with the ledger.
 #[derive(Debug, Default)]
 struct Compared {
-    /// The ledger's revision then.
+    /// The ledger's revision at the comparison.
     revision: Revision,
     sets: BTreeMap<StatefulSetId, Lack>,
 }
 
-/// Why a list lacks addresses of a StatefulSet.
+/// Why a StatefulSet's addresses are missing from a pool's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lack {
-    /// One line, for people.
     pub why: String,
-    /// Whether it lasts until somebody acts. Otherwise the next looks at the list will end it.
+    /// Whether an operator must act. Otherwise the next passes will add the addresses.
     pub lasts: bool,
 }
 
-/// A StatefulSet of which a list lacks something else than before.
+/// A StatefulSet whose missing addresses have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The StatefulSet.
     pub id: StatefulSetId,
-    /// What lasted before the look.
+    /// The persistent reason before the comparison.
     pub before: Option<String>,
-    /// What lasts now.
+    /// The persistent reason now.
     pub now: Option<String>,
 }
 
-/// What is known of the addresses that a StatefulSet has in one pool.
+/// Whether a pool's status lists a StatefulSet's addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Known {
-    /// The list was not compared with the ledger since the newest of them was granted.
+    /// The status has not been compared with the ledger since the newest grant.
     NotYet,
-    /// The list has them.
+    /// All are listed.
     Listed,
-    /// It lacks some, for this reason.
+    /// Some are missing, for this reason.
     Lacks(String),
 }
 
 impl Unlisted {
-    /// Notes what the list of a pool lacks of what the ledger holds at this revision. Returns what has changed.
+    /// Records the addresses that are missing from a pool's status at this revision. Returns the changes.
     pub fn compared(&self, pool: &Name, revision: Revision, sets: BTreeMap<StatefulSetId, Lack>) -> Vec<Change> {
         let mut pools = self.0.lock();
         let compared = pools.entry(pool.clone()).or_default();
@@ -67,7 +65,7 @@ impl Unlisted {
         changed.map(|(id, before, now)| Change { id: id.clone(), before: lasting(before), now: lasting(now) }).collect()
     }
 
-    /// What is known of the addresses of a StatefulSet in a pool, of which the newest was granted at this revision.
+    /// `granted_at` is the revision of the StatefulSet's newest grant in the pool.
     pub fn of(&self, pool: &Name, id: &StatefulSetId, granted_at: Revision) -> Known {
         match self.0.lock().get(pool) {
             Some(compared) if compared.revision >= granted_at => {
@@ -77,7 +75,7 @@ impl Unlisted {
         }
     }
 
-    /// The StatefulSets of which a list lacks addresses until somebody acts, and why.
+    /// The StatefulSets whose addresses stay missing until an operator acts, with the reasons.
     pub fn lasting(&self) -> BTreeMap<StatefulSetId, String> {
         let pools = self.0.lock();
         let lacks = pools.values().flat_map(|compared| &compared.sets).filter(|(_, lack)| lack.lasts);
@@ -90,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_granted_after_the_last_look_is_not_known_yet() {
+    fn a_grant_after_the_last_comparison_is_not_known_yet() {
         let (unlisted, pool) = (Unlisted::default(), Name::from("p"));
         let set = |name: &str| StatefulSetId { namespace: "db".into(), name: name.into() };
         let lacks = |lasts| Lack { why: "no room".to_owned(), lasts };

@@ -33,9 +33,8 @@ const NOTE_MAX: usize = 1_024;
 const NAME_MAX: usize = 253;
 /// The longest name of a reporting instance, in bytes.
 const INSTANCE_MAX: usize = 128;
-/// How long the answer to one request may take.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often an Event is tried. The pause doubles each time.
+/// The most attempts to create an Event. The backoff doubles each time.
 const ATTEMPTS: u32 = 5;
 
 /// Writes Events until the future is dropped. The most urgent go first, and repetitions last.
@@ -87,7 +86,6 @@ pub async fn create(
     .await
 }
 
-/// The reporting instance.
 fn instance() -> String {
     let name = hostname::get().ok().and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
     cut(&name.unwrap_or_else(|| "holdfast".to_owned()), INSTANCE_MAX).to_owned()
@@ -98,7 +96,7 @@ struct Writer {
     report: Arc<Report>,
     series: Series,
     budget: RateLimit,
-    /// What people may know takes at most half of the rate, and nothing of the burst.
+    /// Repetitions get at most half of the rate, and none of the burst.
     budget_of_known: RateLimit,
     instance: String,
 }
@@ -112,7 +110,7 @@ impl Writer {
     async fn write(&mut self, at: Timestamp, event: Event) {
         let identity = Identity::of(&event);
         if event.urgency == Urgency::Remember {
-            // People know it, so it is not worth a request to count it.
+            // Users have seen it, so counting it is not worth a request.
             if self.series.has(&identity, at) {
                 return;
             }
@@ -125,7 +123,7 @@ impl Writer {
         }
     }
 
-    /// Whether an Event can be created. A Namespace that is being deleted takes nothing new.
+    /// Whether an Event can be created. A terminating Namespace rejects new objects.
     fn has_namespace(&self, event: &Event) -> bool {
         let name = &event.about.namespace;
         let takes_events =
@@ -152,12 +150,12 @@ impl Writer {
                     return true;
                 }
                 Ok(Err(kube::Error::Api(status))) if status.code == 409 => {
-                    // After the first attempt, the Event may be there because an answer was lost.
+                    // On a retry, an earlier attempt may have succeeded and its response been lost.
                     if may_be_known || attempt > 0 {
                         self.series.add(identity, namespace, event.metadata.name.unwrap_or_default(), at);
                         return true;
                     }
-                    // The same has happened before, and now it has happened again.
+                    // A new occurrence with the same content needs another name.
                     name(&mut event, at.as_nanosecond());
                     continue;
                 }
@@ -187,7 +185,6 @@ impl Writer {
     }
 }
 
-/// Waits until another request may be sent.
 async fn wait_for(budget: &RateLimit) {
     sleep_until(budget.take(Instant::now())).await;
 }
@@ -250,7 +247,7 @@ pub fn micro_time(at: Timestamp) -> MicroTime {
     MicroTime(theirs.unwrap_or(k8s_openapi::jiff::Timestamp::UNIX_EPOCH))
 }
 
-/// The first bytes of a text, at most `most`.
+/// Truncates a text to at most `most` bytes, at a character boundary.
 fn cut(text: &str, most: usize) -> &str {
     &text[..text.floor_char_boundary(most)]
 }

@@ -36,7 +36,7 @@ impl InMemory {
         }))
     }
 
-    /// Makes a ledger that has adopted do so again, as a restore does.
+    /// Simulates a restore, which restarts adoption.
     pub fn restore(&self) {
         let mut rows = self.0.rows.write();
         let restored = Rows::from_rows(rows.tables().rows().map(|(key, row)| match row {
@@ -91,7 +91,7 @@ impl InMemory {
         self.apply(vec![Action::PutNode(node), Action::PutAgent(agent), Action::Attach(attach)]);
     }
 
-    /// How many entries there were.
+    /// The number of applied entries.
     pub fn entries(&self) -> usize {
         self.0.entries.load(Ordering::Relaxed)
     }

@@ -4,7 +4,7 @@ use holdfast_k8s_client::{Live, Watchable};
 use holdfast_k8s_objects::key::Key;
 use serde_json::Value;
 
-/// What an informer keeps of an object.
+/// The cached form of an object, as an informer would store it.
 pub fn keep<T: Watchable>(object: &Value) -> (Key, Live) {
     let wire = serde_json::from_value(object.clone()).expect("is an object");
     let (metadata, live) = T::keep(wire).expect("is an object");

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::diagnostics::trace::Trace;
 
-/// A replica of the ledger. Whoever runs replicas implements it.
+/// A replica of the ledger. The server implements it on top of Raft.
 pub trait Ledger: Clone + Send + Sync + 'static {
     /// The Raft cluster's ID. `None` before the cluster is formed.
     fn cluster(&self) -> Option<String>;
@@ -21,25 +21,23 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     /// `None` while it does not lead.
     fn leads(&self) -> watch::Receiver<Option<u64>>;
 
-    /// Whether this replica leads this term at this moment, so that no other replica can have been elected since.
-    /// Unlike [`leads`](Ledger::leads), this is never late.
+    /// Whether this replica leads `term` right now, so that no other replica can have been elected since. Unlike
+    /// [`leads`](Ledger::leads), this is never stale.
     fn leads_now(&self, term: u64) -> bool;
 
-    /// Puts these commands into one entry of the log, and waits until the entry is applied here. Only a leader does so.
+    /// Proposes the commands as one log entry, and waits until it is applied locally. Fails on a follower.
     fn propose(&self, commands: Vec<Command>) -> impl Future<Output = Result<Outcomes, Unproposed>> + Send;
 
-    /// Reads the ledger as it is here. No entry is applied while `read` runs, so `read` must be short.
+    /// Reads the local state. No entry is applied while `read` runs, so `read` must be short.
     fn read<T>(&self, read: impl FnOnce(&statemachine::Ledger) -> T) -> T;
 
-    /// The changes that a command would make if it were applied here now. There are none if the ledger says already what
-    /// the command asks for.
+    /// Dry-runs a command against the local state. Returns no changes if the ledger already reflects it.
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection>;
 
-    /// Follows the ledger's revision here.
+    /// Subscribes to the local revision.
     fn revision(&self) -> watch::Receiver<Revision>;
 
-    /// The holder of an address before its present one, as far as the history goes. Holders that were only observed do
-    /// not count.
+    /// The previous holder of an address, if the history still has it. Holders that were only observed do not count.
     fn held_before(&self, address: IpAddr) -> Option<Holder>;
 
     /// At most `limit` changes after a revision, in order.
@@ -54,7 +52,7 @@ pub trait Ledger: Clone + Send + Sync + 'static {
 /// The outcome of each command, in the order of the commands.
 pub type Outcomes = Vec<Result<Outcome, Rejection>>;
 
-/// Why commands have no outcome.
+/// Why a proposal returned no outcomes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unproposed {
     /// This replica no longer leads, and nothing was done.
@@ -63,15 +61,15 @@ pub enum Unproposed {
     /// The commands do not fit into one entry, and nothing was done. Fewer at a time may fit.
     #[error("{0}")]
     TooLarge(String),
-    /// Nothing was done, or nobody knows whether. Commands are declarative, so they may be proposed again.
+    /// The proposal failed, or its result is unknown. Commands are declarative, so a retry is safe.
     #[error("{0}")]
     Again(String),
 }
 
-/// Some changes after the revision are no longer kept.
+/// The requested changes have been compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the changes after revision {after} have been compacted")]
 pub struct Gap {
-    /// The revision asked for.
+    /// The requested revision.
     pub after: Revision,
 }

@@ -16,10 +16,9 @@ use crate::ledger::{Gap, Ledger, Outcomes, Unproposed};
 #[derive(Debug)]
 pub struct Deposed;
 
-/// A ledger to which everything is proposed as Kubernetes' wish, and for one term alone.
+/// A ledger handle that proposes with `Source::Kubernetes`, in one term only.
 ///
-/// Each command names the term. An entry of another term refuses it, so a leader that was replaced without knowing it
-/// changes nothing.
+/// Each command names the term. An entry of another term rejects it, so a stale leader changes nothing.
 #[derive(Clone)]
 pub struct TermLedger<L> {
     ledger: L,
@@ -29,13 +28,12 @@ pub struct TermLedger<L> {
 }
 
 impl<L: Ledger> TermLedger<L> {
-    /// The ledger from now on. `cluster` is the id of the Raft cluster.
+    /// `cluster` is the Raft cluster's ID.
     pub fn new(ledger: L, term: u64, cluster: &str) -> TermLedger<L> {
         let begun_at = ledger.read(|ledger| ledger.tables().clock().revision);
         TermLedger { ledger, term, begun_at, cluster: cluster.into() }
     }
 
-    /// The term.
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -45,7 +43,6 @@ impl<L: Ledger> TermLedger<L> {
         self.begun_at
     }
 
-    /// The id of the Raft cluster.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
@@ -54,17 +51,17 @@ impl<L: Ledger> TermLedger<L> {
         Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
     }
 
-    /// The changes that an action would make if it were proposed now.
+    /// Dry-runs an action.
     ///
-    /// A preview can take milliseconds, and thousands may follow each other. Other tasks get the thread after each, or
-    /// whatever waits for the network could wait for seconds.
+    /// A preview can take milliseconds, and thousands may run in a row. It yields after each one, or network tasks
+    /// could starve for seconds.
     pub async fn preview(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
         let preview = self.ledger.preview(&self.command(action.clone()));
         tokio::task::yield_now().await;
         preview
     }
 
-    /// Whether the ledger says already what an action asks for.
+    /// Whether the action would change nothing.
     pub async fn has(&self, action: &Action) -> bool {
         self.preview(action).await.is_ok_and(|changes| changes.is_empty())
     }
@@ -78,7 +75,6 @@ impl<L: Ledger> TermLedger<L> {
         if outcomes.iter().any(is_stale) { Err(Unproposed::NotLeader) } else { Ok(outcomes) }
     }
 
-    /// See [`Ledger::read`].
     pub fn read<T>(&self, read: impl FnOnce(&statemachine::Ledger) -> T) -> T {
         self.ledger.read(read)
     }
@@ -89,22 +85,18 @@ impl<L: Ledger> TermLedger<L> {
         recorded.filter(|(source, _)| *source == Source::Kubernetes).map(|(_, uid)| uid)
     }
 
-    /// See [`Ledger::revision`].
     pub fn revision(&self) -> watch::Receiver<Revision> {
         self.ledger.revision()
     }
 
-    /// See [`Ledger::changes`].
     pub fn changes(&self, after: Revision, limit: usize) -> Result<Vec<Change>, Gap> {
         self.ledger.changes(after, limit)
     }
 
-    /// See [`Ledger::trace`].
     pub fn trace(&self, index: u64) -> Option<Arc<dyn Trace>> {
         self.ledger.trace(index)
     }
 
-    /// See [`Ledger::held_before`].
     pub fn held_before(&self, address: IpAddr) -> Option<Holder> {
         self.ledger.held_before(address)
     }

@@ -12,15 +12,15 @@ use holdfast_statemachine::{Change, Event, Name, PoolId, PoolKind, rules};
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
-/// The objects whose conditions may give another reason than before.
+/// The objects whose condition reasons may be stale.
 ///
-/// A reason depends on many rows: a pool that waits names the pool in its way, and an Egress without a Node counts the
+/// A reason depends on many rows: a waiting pool names the pool that blocks it, and an unassigned Egress counts the
 /// Nodes that cannot host it.
 #[derive(Debug, Default, PartialEq)]
 pub struct Reasons {
     /// Pools that wait.
     pools: bool,
-    /// All pools, whose totals leave out what they withhold.
+    /// All pools, because their totals exclude withheld addresses.
     totals: bool,
     /// Egresses that wait, or that have an address without a Node.
     egresses: bool,
@@ -29,12 +29,10 @@ pub struct Reasons {
 }
 
 impl Reasons {
-    /// Whether no reason can have changed.
     pub fn is_empty(&self) -> bool {
         *self == Reasons::default()
     }
 
-    /// Adds those of other changes.
     pub fn add(&mut self, other: Reasons) {
         self.pools |= other.pools;
         self.totals |= other.totals;
@@ -42,7 +40,6 @@ impl Reasons {
         self.nodes.extend(other.nodes);
     }
 
-    /// The objects themselves.
     pub fn keys<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
         ledger.read(|ledger| {
             let tables = ledger.tables();
@@ -66,8 +63,8 @@ impl Reasons {
         })
     }
 
-    /// The StatefulSets whose Reservations may give other numbers: those that wait, and those with headroom, which ends
-    /// before the next address that is held.
+    /// The StatefulSets whose Reservations may have stale numbers: the waiting ones, and those with headroom, which
+    /// ends before the next held address.
     pub fn stateful_sets<L: Ledger>(&self, ledger: &TermLedger<L>) -> Vec<Key> {
         if !self.pools {
             return Vec::new();
@@ -96,20 +93,18 @@ pub struct Affected {
     keys: BTreeSet<Key>,
     /// Ordinals whose pools may show another Pod, or the Pod at another address.
     ordinals: BTreeSet<(StatefulSetId, u32)>,
-    /// Addresses that are open to all again, or no longer cool.
+    /// Addresses that are no longer restricted to their previous owner, or whose cool-down has ended.
     reopened: BTreeSet<IpAddr>,
     /// Ordinals that got an address.
     granted: BTreeSet<(StatefulSetId, u32)>,
     /// Pods that got an address for an interface.
     attached: BTreeSet<Key>,
-    /// StatefulSets whose Reservations show something else.
+    /// StatefulSets whose Reservations are stale.
     pub reservations: BTreeSet<StatefulSetId>,
-    /// Objects whose conditions may give another reason.
     pub reasons: Reasons,
 }
 
 impl Affected {
-    /// The objects that these changes affect.
     pub fn by(changes: &[Change]) -> Affected {
         let mut affected = Affected::default();
         for change in changes {
@@ -118,7 +113,7 @@ impl Affected {
         affected
     }
 
-    /// The objects that have to show something else, apart from reasons.
+    /// The objects whose status is stale, apart from condition reasons.
     pub fn keys<L: Ledger>(self, ledger: &TermLedger<L>) -> BTreeSet<Key> {
         let Affected { mut keys, ordinals, reopened, .. } = self;
         if !reopened.is_empty() {
@@ -320,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_stateful_set_has_waits_for_and_keeps_is_in_its_reservation() {
+    fn grants_waits_and_retention_affect_the_reservation() {
         let id = StatefulSetId { namespace: "db".into(), name: "pg".into() };
         let (address, pool) = ([10, 0, 0, 2].into(), PoolId { kind: PoolKind::IpPool, name: "p".into() });
         let object = ObjectId::Reservation(id.clone());

@@ -25,7 +25,7 @@ const BATCH: usize = 1_000;
 const REASONS: Duration = Duration::from_secs(1);
 /// The numbers in Reservations are refreshed this long after the first change that may affect them.
 const NUMBERS: Duration = Duration::from_mins(1);
-/// The time between two such refreshes, so that most of the rate is left to Reservations that show something else.
+/// The interval between two such refreshes, which leaves most of the rate limit to real changes.
 const BETWEEN_NUMBERS: Duration = Duration::from_millis(100);
 
 /// Follows the ledger during one leader session.
@@ -37,13 +37,12 @@ pub struct Feed<L> {
     gateway: Option<Arc<GatewayView>>,
     /// The changes read so far of an entry that may have more.
     entry: Vec<Change>,
-    /// Objects whose conditions may give another reason, and when they are queued.
+    /// The objects with stale condition reasons, and when to queue them.
     reasons: Reasons,
     reasons_at: Option<Instant>,
 }
 
 impl<L: Ledger> Feed<L> {
-    /// A feed that begins with the leader session.
     pub fn new(
         ledger: TermLedger<L>,
         objects: Arc<Objects>,
@@ -59,7 +58,7 @@ impl<L: Ledger> Feed<L> {
         Feed { gateway, ..self }
     }
 
-    /// Follows until the future is dropped.
+    /// Runs until the future is dropped.
     pub async fn run(mut self) {
         let mut revision = self.ledger.revision();
         let mut after = self.ledger.begun_at();
@@ -90,8 +89,7 @@ impl<L: Ledger> Feed<L> {
         }
     }
 
-    /// Reads the changes after a revision, up to `now`. Returns the revision of the last. Other tasks get the thread
-    /// after each batch.
+    /// Processes the changes in `(after, now]`, and returns the last revision. It yields after each batch.
     async fn read(&mut self, mut after: Revision, now: Revision) -> Revision {
         while after < now {
             tokio::task::yield_now().await;
@@ -149,7 +147,7 @@ impl<L: Ledger> Feed<L> {
         self.queues.mirror.add_all(affected.keys(&self.ledger));
     }
 
-    /// Queues the objects that ask for something else after these changes, although they are the same.
+    /// Queues the unchanged objects whose desired actions differ after these ledger changes.
     fn queue_declarations(&self, changes: &[Change]) {
         let has = |is: fn(&statemachine::Event) -> bool| changes.iter().any(|change| is(&change.event));
         if has(|event| matches!(event, statemachine::Event::Rules { .. })) {

@@ -13,13 +13,13 @@ use super::status_pace::StatusPace;
 use super::write_conflict::WriteConflict;
 use crate::diagnostics::trace::Trace;
 
-/// The state of one object during one leader session. `M` is what the mode's strategy remembers besides.
+/// The state of one object during one leader session. `M` is the strategy's own state.
 #[derive(Debug, Default)]
 pub struct ObjectState<M> {
     uid: Name,
-    /// The answer to our last request, while it is newer than what the informer shows.
+    /// The response to our last request, while it is newer than the cache.
     answered: Option<Arc<Live>>,
-    /// What the informer showed last.
+    /// The version that the cache had at the last pass.
     shown: Option<Arc<Live>>,
     /// The object as our last write of its status left it.
     pub written: Option<Arc<Live>>,
@@ -28,11 +28,11 @@ pub struct ObjectState<M> {
     /// No request is made before this time.
     pub not_before: Option<Instant>,
     failures: u32,
-    /// When the next write of the spec may be sent, if the budget has given a time.
+    /// The time that the rate limit has reserved for the next spec write.
     pub spec_slot: Option<Instant>,
-    /// When the next write of the status may be sent, if the budget has given a time.
+    /// The time that the rate limit has reserved for the next status write.
     pub status_slot: Option<Instant>,
-    /// How long the status is held back because of its size.
+    /// The delay of the status because of its size.
     pub pace: StatusPace,
     /// The Namespaces whose Pods wait for the status that is about to be written, if it is written for them.
     pub awaited_by: BTreeSet<Name>,
@@ -44,16 +44,15 @@ pub struct ObjectState<M> {
     pub status_conflict: WriteConflict,
     /// The traces of the requests whose changes the next write of the status shows.
     pub traces: Vec<Arc<dyn Trace>>,
-    /// What the strategy remembers.
     pub memory: M,
 }
 
 impl<M: Default> ObjectState<M> {
-    /// The newest known version, given the one that the informer shows.
+    /// The newer of the cached version and our last response.
     pub fn newest(&mut self, cached: Arc<Live>) -> Arc<Live> {
-        // A watch shows each version once, and later ones after it. If a version is shown again, or an older one, the
-        // object was listed again. It may have lost what was answered, because etcd was restored to an older state. If
-        // it did not, the next write fails, and the object is read.
+        // A watch delivers each version once, in order. A repeated or older version means a relist, perhaps after an
+        // etcd restore that lost our write. If the write was not lost, the next one conflicts, and the object is
+        // fetched.
         let is_listed_again = self.shown.as_ref().is_some_and(|shown| {
             !Arc::ptr_eq(shown, &cached) && !is_newer(&cached.resource_version, &shown.resource_version)
         });
@@ -72,7 +71,6 @@ impl<M: Default> ObjectState<M> {
         cached
     }
 
-    /// The API server answered with this version.
     pub fn answered(&mut self, live: Arc<Live>) {
         self.reset_unless(&live.uid);
         self.answered = Some(live);
@@ -86,19 +84,18 @@ impl<M: Default> ObjectState<M> {
         }
     }
 
-    /// A request succeeded.
     pub fn succeeded(&mut self) {
         self.failures = 0;
     }
 
-    /// A request failed. Returns when to try again, which is no earlier than the API server asks for with `after`.
+    /// Records a failed request, and returns when to retry. `after` is the API server's `Retry-After`.
     pub fn failed(&mut self, now: Instant, after: Option<Duration>) -> Instant {
         let pause = match after {
             Some(after) => after.mul_f64(rand::random_range(1.0..1.25)),
             None => pause(self.failures),
         };
         self.failures = self.failures.saturating_add(1);
-        // No answer may keep an object from being written for longer than this.
+        // No response may block an object's writes for longer than this.
         let again = now + pause.min(PAUSE_MAX);
         self.not_before = Some(again);
         again

@@ -15,7 +15,7 @@ pub fn of_status(there: &Live, written: Option<&Live>, cluster: &str) -> Option<
     if let Some(written) = written {
         return (there.status != written.status).then(|| newest(others()).unwrap_or_else(|| UNKNOWN.into()));
     }
-    // Whoever wrote the status before Holdfast first did overwrote nothing.
+    // A write before Holdfast's first one overwrote nothing.
     if there.status.pointer("/holdfast/cluster").and_then(|it| it.as_str()) != Some(cluster) {
         return None;
     }

@@ -24,33 +24,27 @@ use crate::events::feedback::Feedback;
 use crate::requests::{ByteRateLimit, PodRateLimit, RateLimit};
 use crate::watch::{Objects, WorkQueues};
 
-/// The shortest time between two writes of one IPPool's status, and between two looks at one that is held back. So
-/// reservations that are made at the same time are written together, which makes the last of them visible earlier.
+/// The minimum interval between two status writes of one IPPool, and between two passes over a delayed one. It batches
+/// concurrent reservations, which makes the last of them visible earlier.
 const GATHERING: Duration = Duration::from_millis(100);
 
-/// The longest pause between two looks at a status that is held back.
+/// The maximum interval between two passes over a delayed status.
 const LOOKS_MAX: Duration = Duration::from_millis(300);
 
-/// What all passes of a leader session share.
+/// The state that all write passes of a leader session share.
 pub struct Context {
-    /// The objects.
     pub objects: Arc<Objects>,
-    /// Where objects wait for another pass.
     pub queues: Arc<WorkQueues>,
-    /// Reports to users.
     pub feedback: Arc<Feedback>,
-    /// The rate of writes of specs.
     pub spec_budget: RateLimit,
-    /// The rate of writes of statuses.
     pub status_budget: RateLimit,
-    /// The bytes of all statuses.
     pub byte_budget: ByteRateLimit,
-    /// The bytes of those for which Pods wait, if tenants are paced.
+    /// The limit on the statuses that Pods wait for, if tenants are rate-limited.
     pub pods_budget: Option<PodRateLimit>,
 }
 
 impl Context {
-    /// With 200 writes of each sort a second, and 400 at once. Statuses have so many bytes a second.
+    /// Allows 200 spec and 200 status writes per second, in bursts of 400. `status_rate` is in bytes per second.
     pub fn new(
         objects: Arc<Objects>,
         queues: Arc<WorkQueues>,
@@ -80,12 +74,12 @@ impl Loaded for Context {
     }
 }
 
-/// What follows from a pass over an object.
+/// The next step after a pass over an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing: the object shows what it should.
+    /// None: the object is up to date.
     UpToDate,
-    /// Nothing: the object does not exist.
+    /// None: the object does not exist.
     Gone,
     /// Its status needs a pass.
     Status,
@@ -96,19 +90,14 @@ pub enum Next {
 /// The part of an object that a request writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// `spec`.
     Spec,
-    /// `status`.
     Status,
 }
 
-/// A pass over an object. `M` is what the strategy remembers of it.
+/// A write pass over an object. `M` is the strategy's own state.
 pub struct Pass<M> {
-    /// What all passes share.
     pub context: Arc<Context>,
-    /// The object.
     pub key: Key,
-    /// What is remembered of it.
     pub state: ObjectState<M>,
 }
 
@@ -118,7 +107,7 @@ impl<M: Default> Pass<M> {
         Some(self.state.newest(self.context.objects.cache.get(&self.key)?))
     }
 
-    /// Until when a request has to wait. `None` if it may be sent now.
+    /// The time until which a request is delayed. `None` if it may be sent now.
     pub fn wait(&mut self, part: Part, now: Instant) -> Option<Instant> {
         if let Some(at) = self.state.not_before.filter(|at| *at > now) {
             return Some(at);
@@ -135,11 +124,11 @@ impl<M: Default> Pass<M> {
         None
     }
 
-    /// Until when the write of a status of so many bytes has to wait. `None` if it may be sent now.
+    /// The time until which a status write of this size is delayed. `None` if it may be sent now.
     ///
-    /// The budget in bytes holds back only what nobody waits for. If tenants are paced, it also holds back what is
-    /// awaited by Pods whose Namespaces have used up their own budget. Whoever is held back asks again with the newest
-    /// status at the returned time, or earlier if the object changes. `now` is when the status began to be made.
+    /// The byte rate limit delays only writes that nobody waits for and, if tenants are rate-limited, those for Pods
+    /// whose Namespaces are over their own limit. The caller retries with the newest status at the returned time, or
+    /// earlier if the object changes. `now` is when the computation of the status began.
     pub fn wait_for_status(&mut self, bytes: usize, awaited: Awaited, now: Instant) -> Option<Instant> {
         let ObjectState { pace, not_before, awaited_by, .. } = &mut self.state;
         let passes_at = match (&awaited, &self.context.pods_budget) {
@@ -156,8 +145,8 @@ impl<M: Default> Pass<M> {
         } else if let Some(until) = pace.hold_back(&self.context.byte_budget, bytes, now) {
             let until = passes_at.map_or(until, |at| at.min(until));
             if self.key.kind == Kind::IpPool {
-                // The status of a large pool takes long to make, and every change leads to another look. Looks may take
-                // a tenth of the time, but somebody may wait for what the next one shows.
+                // A large pool's status is slow to compute, and every change triggers another pass. Passes may take a
+                // tenth of the time, but the next one may have a change that somebody waits for.
                 let pause = (now.elapsed() * 9).clamp(GATHERING, LOOKS_MAX);
                 *not_before = Some((*not_before).unwrap_or(now).max(now + pause));
             }
@@ -166,7 +155,7 @@ impl<M: Default> Pass<M> {
         self.wait(Part::Status, now)
     }
 
-    /// Notes a successful write of a status of so many bytes, whose request began at this time.
+    /// Records a successful status write whose request started at `began`.
     pub fn wrote_status(&mut self, bytes: usize, began: Instant) {
         let took = began.elapsed();
         self.context.feedback.report.metrics.status_write.observe(took.as_secs_f64());
@@ -181,7 +170,7 @@ impl<M: Default> Pass<M> {
         }
         if self.key.kind == Kind::IpPool {
             let now = Instant::now();
-            // A slow API server gets a pause of half the time that it took.
+            // A slow API server gets a delay of half its response time.
             self.state.not_before = Some((began + GATHERING).max(now + (now - began) / 2));
         }
         self.context.feedback.report.change(|state| {
@@ -190,8 +179,8 @@ impl<M: Default> Pass<M> {
         });
     }
 
-    /// Notes that the API server does not take the spec of this Egress. Its status is written all the same, and says
-    /// so. People get an Event for each new reason.
+    /// Records that the API server rejects the spec of this Egress. Its status is still written, and reports that. Each
+    /// new reason emits an Event.
     pub fn spec_refused(&mut self, uid: &Name, after: Option<Duration>, why: String) -> Next {
         let former = self.state.spec_refusal.take();
         let refusal = SpecRefusal::new(former.as_ref(), why, after, Instant::now());
@@ -205,13 +194,12 @@ impl<M: Default> Pass<M> {
         Next::Status
     }
 
-    /// What follows once the status shows what it should: nothing, unless the spec has to be tried again.
+    /// The next step once the status is up to date: none, unless the spec must be retried.
     pub fn status_is_right(&self) -> Next {
         self.state.spec_refusal.as_ref().map_or(Next::UpToDate, |refusal| Next::At(refusal.again))
     }
 
-    /// Notes a failed request. Returns what follows, or `None` if the newest version is known now and the caller should
-    /// try again at once.
+    /// Returns the next step, or `None` if the newest version was fetched and the caller should retry at once.
     pub async fn failed(&mut self, failure: Failure) -> Option<Next> {
         if matches!(failure, Failure::Outdated) {
             self.context.feedback.report.metrics.conflicts.inc();
@@ -230,7 +218,7 @@ impl<M: Default> Pass<M> {
             Failure::Gone(_) => Next::Gone,
             Failure::Outdated => self.give_up(),
             Failure::Refused(after, why) | Failure::Again(after, why) => {
-                // The write may have been done although it has no answer.
+                // The write may have been applied although it got no response.
                 self.state.written = None;
                 warn!(object = %self.key, why, "failed to update the object; retrying with backoff");
                 self.context.feedback.report.object_failed(&self.key, &why);
@@ -239,12 +227,12 @@ impl<M: Default> Pass<M> {
         })
     }
 
-    /// The object changes faster than it can be written. It gets another pass after a pause.
+    /// Backs off because the object changes faster than it can be written.
     pub fn give_up(&mut self) -> Next {
         Next::At(self.state.failed(Instant::now(), None))
     }
 
-    /// Queues the object for another pass at this time, whatever follows from this one.
+    /// Queues another pass at this time, whatever the result of this one.
     pub fn queue_at(&self, at: Instant, now: Instant) {
         self.context.queues.mirror.add_after(self.key.clone(), at.saturating_duration_since(now));
     }
@@ -256,7 +244,7 @@ impl<M: Default> Pass<M> {
         }
     }
 
-    /// Notes that a part shows what it should. A write conflict ends if nobody has changed the part for long enough.
+    /// Records that a part is up to date. A write conflict ends once nobody has changed the part for long enough.
     pub fn found_intact(&mut self, part: Part) {
         if self.conflict(part).with().is_none() {
             return;
@@ -270,8 +258,7 @@ impl<M: Default> Pass<M> {
         }
     }
 
-    /// Notes that a change by another writer was overwritten. People get an Event, and another one if a conflict
-    /// begins.
+    /// Records that another writer's change was overwritten. Emits an Event, and another if a conflict begins.
     pub fn repaired(&mut self, part: Part, uid: &Name, by: &Name) {
         let now = Instant::now();
         let conflict_begins = self.conflict(part).repaired(now, by);

@@ -20,17 +20,15 @@ use crate::watch::Objects;
 pub enum Failure {
     /// The object does not exist.
     Gone(Absent),
-    /// The object has another version than the request names.
+    /// A conflict: the object's `resourceVersion` has changed.
     Outdated,
-    /// The API server does not take this write, for the reason that the text gives: a webhook or a policy refuses it or
-    /// does not answer, or a right is missing. Another write may succeed. This one may be repeated, after this long if
-    /// the API server says so.
+    /// The API server rejects this write: a webhook or a policy refuses it or times out, or RBAC denies it. Other
+    /// writes may succeed. The duration is the `Retry-After`, if any.
     Refused(Option<Duration>, String),
-    /// Any other reason, which concerns all writes.
+    /// Any other failure, which affects all writes.
     Again(Option<Duration>, String),
 }
 
-/// The object as the API server has it now.
 pub async fn get(objects: &Objects, key: &Key) -> Result<Arc<Live>, Failure> {
     done(objects.fetch(key)).await
 }
@@ -92,7 +90,7 @@ struct Metadata<'a> {
     resource_version: &'a str,
 }
 
-/// Waits for an answer, and says what it means if it is a failure.
+/// Awaits a request with a timeout, and classifies its error.
 pub async fn done<T>(request: impl Future<Output = Result<Result<T, Absent>, kube::Error>>) -> Result<T, Failure> {
     match tokio::time::timeout(PATIENCE, request).await {
         Ok(Ok(answer)) => answer.map_err(Failure::Gone),

@@ -11,16 +11,14 @@ const WHY_MAX: usize = 512;
 /// Why the spec cannot be written, and when that is tried again. The status is written meanwhile.
 #[derive(Debug)]
 pub struct SpecRefusal {
-    /// The API server's answer, in one line.
+    /// The API server's error, in one line.
     pub why: String,
-    /// When the next write is tried.
     pub again: Instant,
     failures: u32,
 }
 
 impl SpecRefusal {
-    /// The refusal that follows the previous one, if there was one. The next attempt is no earlier than `after` if the
-    /// API server says so.
+    /// The backoff continues from `previous`, and is at least the API server's `after`, up to the maximum backoff.
     pub fn new(former: Option<&SpecRefusal>, mut why: String, after: Option<Duration>, now: Instant) -> SpecRefusal {
         why.truncate(why.floor_char_boundary(WHY_MAX));
         let failures = former.map_or(0, |former| former.failures.saturating_add(1));

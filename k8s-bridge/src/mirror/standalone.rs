@@ -25,7 +25,7 @@ use crate::gateway::Findings;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
-/// How often an object is written in one pass if it changes meanwhile.
+/// The most writes in one pass while they fail with conflicts.
 const ATTEMPTS: usize = 4;
 
 /// Writes whole statuses, and the addresses that the ledger chose for Egresses.
@@ -35,12 +35,11 @@ pub struct Standalone<L> {
 }
 
 impl<L: Ledger> Standalone<L> {
-    /// Writes what this ledger says. With a gateway, Egresses show what that has realised.
+    /// With a gateway, an Egress's status follows the agents' reports.
     pub fn new(ledger: TermLedger<L>, gateway: Option<Arc<Findings>>) -> Standalone<L> {
         Standalone { ledger, gateway }
     }
 
-    /// Whether a later leader has written the status that is there.
     fn is_overtaken(&self, live: &Live, wanted: &WantedStatus) -> bool {
         let (there, managers, cluster) = (&live.status, &live.managers, self.ledger.cluster());
         wanted.index.is_some_and(|at| is_newer(there, managers, cluster, at))
@@ -59,7 +58,7 @@ impl<L: Ledger> Standalone<L> {
         Some((fields, was_removed.then(|| other_writer::of_spec(live))))
     }
 
-    /// The status that an object should have, complete. `None` if the ledger has nothing to say about it.
+    /// The completed desired status. `None` if the ledger has none for this object.
     fn wanted(&self, pass: &Pass<()>, live: &Arc<Live>) -> Option<WantedStatus> {
         let time = time_of(Timestamp::now().as_second());
         let gateway = self.gateway.as_deref();
@@ -121,7 +120,7 @@ impl<L: Ledger> Strategy for Standalone<L> {
                 }
             }
         }
-        // Either the Egress changes all the time, or a webhook calls its refusals conflicts.
+        // Either the Egress changes constantly, or a webhook rejects the write with 409.
         let Some(live) = pass.newest() else { return Next::Gone };
         pass.spec_refused(&live.uid, None, format!("all {ATTEMPTS} attempts failed with a conflict"))
     }

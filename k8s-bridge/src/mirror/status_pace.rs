@@ -4,18 +4,18 @@ use tokio::time::Instant;
 
 use crate::requests::ByteRateLimit;
 
-/// The share that one object has of the budget.
+/// One object's state in the byte rate limit.
 #[derive(Debug, Default)]
 pub struct StatusPace {
-    /// The end of the pause after the last write. A larger status has a longer one.
+    /// The end of the interval after the last write. A larger status has a longer one.
     rested_at: Option<Instant>,
-    /// From when the budget allows the next write, and how many bytes were taken from it for that.
+    /// The time and the bytes that are reserved for the next write.
     slot: Option<(Instant, usize)>,
     is_held_back: bool,
 }
 
 impl StatusPace {
-    /// Until when a status of so many bytes is held back. `None` if it may be written now.
+    /// The time until which a status of this size is delayed. `None` if it may be written now.
     pub fn hold_back(&mut self, budget: &ByteRateLimit, bytes: usize, now: Instant) -> Option<Instant> {
         let until = match self.rested_at.filter(|at| *at > now) {
             Some(at) => at,
@@ -25,18 +25,18 @@ impl StatusPace {
         self.is_held_back.then_some(until)
     }
 
-    /// Notes that the status is written without regard to the budget.
+    /// Records that the status bypasses the rate limit.
     pub fn let_pass(&mut self) {
         self.is_held_back = false;
     }
 
-    /// Whether the status is held back, as of the last look.
+    /// Whether the last pass delayed the status.
     pub fn is_held_back(&self) -> bool {
         self.is_held_back
     }
 
-    /// Notes a write of so many bytes, whose request began at this time. Bytes that were not taken before are counted
-    /// now: the status has grown since, or could not wait.
+    /// Records a write whose request started at `began`. Unreserved bytes are charged now: the status has grown since
+    /// the reservation, or bypassed the limit.
     pub fn wrote(&mut self, budget: &ByteRateLimit, bytes: usize, began: Instant) {
         let taken = self.slot.take().map_or(0, |(_, taken)| taken);
         budget.overdraw(began, bytes.saturating_sub(taken));
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_waits_for_its_pause_and_then_for_the_budget() {
+    fn a_status_waits_for_its_interval_and_then_for_the_rate_limit() {
         const LARGE: usize = 512 << 10;
         let budget = ByteRateLimit::new(512 << 10);
         let begin = Instant::now();
@@ -62,10 +62,10 @@ mod tests {
         pace.wrote(&budget, LARGE, begin);
         assert_eq!(pace.hold_back(&budget, LARGE, at(1)), Some(at(8)));
         assert!(pace.is_held_back());
-        // Others use the budget meanwhile: at 8 s it is 12 s behind, of which the burst covers 8.
+        // Others use the rate limit meanwhile: at 8 s it is 12 s behind, of which the burst covers 8.
         budget.take(begin, 19 * LARGE);
         assert_eq!(pace.hold_back(&budget, LARGE, at(8)), Some(at(13)));
-        // The place in line is kept, however often somebody looks, and whatever others take.
+        // The reserved time stays the same across passes, whatever others reserve.
         budget.take(begin, 19 * LARGE);
         assert_eq!(pace.hold_back(&budget, 2 * LARGE, at(9)), Some(at(13)));
         assert_eq!(pace.hold_back(&budget, 2 * LARGE, at(13)), None);

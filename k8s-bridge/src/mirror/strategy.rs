@@ -4,7 +4,7 @@ use super::pass::{Next, Pass};
 
 /// How one mode writes objects.
 pub trait Strategy: Send + Sync + 'static {
-    /// What it remembers of one object between two passes.
+    /// The strategy's own state for one object between two passes.
     type Remembered: Default + Send + 'static;
 
     /// Writes the spec of an object if it needs that, and says whether the status needs a pass.

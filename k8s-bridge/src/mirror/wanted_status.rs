@@ -20,15 +20,14 @@ use crate::gateway::Findings;
 use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 
-/// The most held addresses that are read at once, because no entry is applied meanwhile.
+/// The most held addresses in one read, because a read blocks the apply loop.
 const CHUNK: usize = 1_000;
 /// How often a pool is read in chunks. If it has changed each time, it is read at once.
 const ATTEMPTS: usize = 2;
 
-/// A status, without what is completed from the object.
+/// A desired status, before it is completed from the live object.
 #[derive(Debug)]
 pub struct WantedStatus {
-    /// The status.
     pub status: Value,
     /// The index of the last entry that changed the rows which the status shows. `None` if there are no rows.
     pub index: Option<u64>,
@@ -38,8 +37,7 @@ pub struct WantedStatus {
     pub is_whole: bool,
 }
 
-/// The wanted status. `None` if the ledger neither knows nor refuses this object, or if it is an Egress and the
-/// gateway has not said yet what is realised.
+/// `None` if the ledger neither knows nor refuses this object, or for an Egress on which the gateway has not reported.
 pub fn wanted_status<L: Ledger>(
     ledger: &TermLedger<L>,
     feedback: &Feedback,
@@ -74,7 +72,7 @@ pub fn wanted_status<L: Ledger>(
     Some(wanted)
 }
 
-/// `is_known` says whether the ledger's rows are what this generation of the object asks for.
+/// `is_known` says whether the ledger reflects this generation of the object.
 fn observed(live: &Live, is_known: bool) -> Observed {
     live.generation.filter(|_| is_known).map_or(Observed::Unchanged, Observed::Generation)
 }

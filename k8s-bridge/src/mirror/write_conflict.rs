@@ -26,7 +26,7 @@ impl WriteConflict {
         self.with.as_ref()
     }
 
-    /// Until when there is to be no repair.
+    /// The time until which repairs are rate-limited.
     pub fn paused_until(&self, now: Instant) -> Option<Instant> {
         self.with.as_ref()?;
         self.repairs.back().map(|last| *last + SPAN).filter(|until| *until > now)
@@ -45,7 +45,7 @@ impl WriteConflict {
         begins
     }
 
-    /// Notes that nothing needs a repair. The conflict ends, or the time is returned at which it may.
+    /// Ends the conflict, or returns the time at which it may end.
     pub fn found_intact(&mut self, now: Instant) -> Option<Instant> {
         let until = self.paused_until(now);
         if until.is_none() {

@@ -13,17 +13,16 @@ use super::pass::{Context, Next, Part, Pass};
 use super::strategy::Strategy;
 use crate::diagnostics::report::Backlog;
 
-/// The most passes at the same time.
 const AT_ONCE: usize = 32;
 
-/// The end of a pass.
+/// The result of a pass.
 struct Passed<M> {
     key: Key,
     state: ObjectState<M>,
     next: Next,
 }
 
-/// Keys in the order in which they came, each once.
+/// A FIFO queue without duplicates.
 #[derive(Default)]
 struct Line {
     order: VecDeque<Key>,
@@ -44,7 +43,7 @@ impl Line {
     }
 }
 
-/// Objects that wait for something, and since when.
+/// A set of waiting objects, with the time at which each was added.
 #[derive(Default)]
 struct Waiting {
     since: HashMap<Key, Instant>,
@@ -73,7 +72,7 @@ pub struct Writers<S: Strategy> {
     context: Arc<Context>,
     /// The state of each object. A writer takes the state of its object with it.
     states: HashMap<Key, ObjectState<S::Remembered>>,
-    /// The objects that writers have, and whether each was queued again meanwhile.
+    /// The objects with a pass in progress, and whether each was queued again meanwhile.
     busy: HashMap<Key, bool>,
     /// Objects whose spec needs a pass. They go before all of `statuses`.
     specs: Line,
@@ -81,13 +80,12 @@ pub struct Writers<S: Strategy> {
     statuses: Line,
     /// Objects that may need a write.
     unwritten: Waiting,
-    /// Those of them whose status is held back by the budget in bytes.
+    /// The subset whose status the byte rate limit delays.
     held_back: Waiting,
     passes: JoinSet<Passed<S::Remembered>>,
 }
 
 impl<S: Strategy> Writers<S> {
-    /// Nothing is written before [`Writers::run`].
     pub fn new(lane: Lane, strategy: S, context: Arc<Context>) -> Writers<S> {
         Writers {
             lane,
@@ -136,8 +134,8 @@ impl<S: Strategy> Writers<S> {
         while self.passes.len() < AT_ONCE {
             let Some((key, part)) = self.next() else { return };
             if let Some(again) = self.busy.get_mut(&key) {
-                // The key was in both lines. A pass over the spec leads to one over the status anyway, so only a spec
-                // is queued again. Otherwise the two would go on for ever.
+                // The key was in both queues. A pass over the spec leads to one over the status anyway, so only a spec
+                // is queued again. Otherwise the two would alternate for ever.
                 *again |= part == Part::Spec;
                 continue;
             }

@@ -31,27 +31,26 @@ use super::unobserved_pods::BY_NAME_MAX;
 use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
 
-/// The pause after a proposal that was refused because this replica did not lead.
+/// The retry delay after a proposal that failed because this replica was not the leader.
 const NOT_LED: Duration = Duration::from_secs(1);
-/// The most requests at the same time.
 const AT_ONCE: usize = 16;
 /// The most objects in one entry.
 const ENTRY_MAX: usize = 256;
-/// After this long the kubelet has shown a static Pod again, if the Pod still runs. It does so at once if it sees the
-/// deletion, and otherwise when it next looks at the Pod: after its `syncFrequency` of 1 min and up to half of that
+/// The time within which the kubelet recreates the mirror Pod of a running static Pod. It does so at once if it sees
+/// the deletion, and otherwise at the Pod's next sync: after its `syncFrequency` of 1 min and up to half of that
 /// (`podWorkers.completeWork`).
 pub(super) const SHOWN_AGAIN: Duration = Duration::from_mins(2);
 
 /// The Pods of Namespaces that were listed because many of their Pods may be gone.
 struct Listed {
-    /// The ledger's revision before the lists began. What changed later is not judged by them.
+    /// The ledger's revision before the lists began. They prove nothing about later changes.
     since: Revision,
     /// The UID of each Pod by its name, or why the Namespace could not be listed.
     pods: BTreeMap<Name, Result<BTreeMap<Name, Name>, FailedRequest>>,
 }
 
 impl<L: Ledger> Reconciler<L> {
-    /// The objects that the ledger records, and that the lists do not show.
+    /// The objects that the ledger records but the cache does not have.
     pub(crate) fn unlisted(&self) -> Vec<Key> {
         let nothing = BTreeMap::new();
         let recorded = self.ledger.read(|ledger| translate::gone(ledger.tables(), &Source::Kubernetes, &nothing));
@@ -59,7 +58,7 @@ impl<L: Ledger> Reconciler<L> {
         keys.filter(|key| self.objects.cache.uid(key).is_none()).collect()
     }
 
-    /// Queues a lane's unlisted objects as unproven.
+    /// Queues a lane's unlisted objects for a deletion check.
     pub fn sweep(&self, lane: Lane) {
         let mut missing = self.unlisted();
         missing.retain(|key| Lane::of(key.kind) == lane);
@@ -69,7 +68,7 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// Releases what unproven objects of a lane held if they are gone, until the future is dropped.
+    /// Runs a lane's deletion checks, until the future is dropped.
     pub async fn run_proofs(&self, lane: Lane) {
         loop {
             let keys = self.unproven.of(lane).take().await;
@@ -82,7 +81,7 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// Releases what these objects held if they are gone. The others are queued again.
+    /// Releases the addresses of the objects that are confirmed deleted. The others are queued again.
     pub(crate) async fn release_if_gone(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let listed = self.list_pods(&keys).await;
         let objects: Vec<ObjectId> = keys.iter().flat_map(|key| self.recorded_as(key)).collect();
@@ -94,7 +93,7 @@ impl<L: Ledger> Reconciler<L> {
         Ok(())
     }
 
-    /// Lists the Namespaces in which more of these Pods are recorded than are asked for by name.
+    /// Lists the Namespaces that have too many of these Pods to GET them by name.
     async fn list_pods(&self, keys: &[Key]) -> Listed {
         let since = self.ledger.read(|ledger| ledger.tables().clock().revision);
         let mut missing = BTreeMap::<Name, usize>::new();
@@ -115,8 +114,8 @@ impl<L: Ledger> Reconciler<L> {
         Listed { since, pods: join_all(lists).await.into_iter().collect() }
     }
 
-    /// What the ledger records of an object that is gone. `None` if it exists, if nothing is recorded, or if it is to
-    /// be looked at again.
+    /// The ledger's record of an object that is confirmed deleted. `None` if it exists, is not recorded, or was
+    /// requeued.
     async fn proof_of_absence(&self, object: ObjectId, listed: &Listed) -> Option<Gone> {
         let key = Key::of(&object);
         let (recorded, now) = self.ledger.read(|ledger| (ledger.recorded(&object), ledger.tables().clock().revision));
@@ -146,7 +145,7 @@ impl<L: Ledger> Reconciler<L> {
             }
         };
         if found.as_ref().is_some_and(|found| *found == uid || is_reservation) {
-            // Its watch will show it. A StatefulSet with another UID takes over what the previous one of its name had.
+            // Its watch will report it. A StatefulSet with another UID inherits the reservation of the previous one.
             self.queues.reconcile.retry(key);
             return None;
         }
@@ -207,7 +206,7 @@ impl<L: Ledger> Reconciler<L> {
         })
     }
 
-    /// Binds Pods that may use addresses of an object that is gone. Returns whether no other Pod can use them.
+    /// Binds Pods that may use addresses of a deleted object. Returns whether no other Pod can use them.
     async fn has_no_unobserved_pods(&self, object: &ObjectId) -> bool {
         let Some((id, held)) = self.at_risk_with(object).filter(|(id, _)| id.network().is_none()) else { return true };
         let namespace = id.namespace.clone();
@@ -241,7 +240,7 @@ impl<L: Ledger> Reconciler<L> {
             let recorded = self.ledger.read(|ledger| ledger.recorded(&object));
             let key = Key::of(&object);
             if recorded.is_some_and(|(_, recorded)| recorded == uid) {
-                // The ledger left it alone, because its rows have changed since it was asked for.
+                // The ledger skipped it, because its rows have changed since the check.
                 self.queues.reconcile.retry(key);
                 continue;
             }

@@ -67,7 +67,7 @@ fn held(ledger: &Ledger, (id, ordinal): &Ordinal) -> BTreeMap<IpAddr, Name> {
     addresses.filter_map(|address| Some((address, grants.get(&address)?.pool.name.clone()))).collect()
 }
 
-/// The ordinal whose Pod an action says is gone.
+/// The ordinal whose Pod the action releases.
 fn ordinal_of_leaving_pod(ledger: &Ledger, action: &Action) -> Option<Ordinal> {
     let Action::ReleaseGrant(ReleaseGrant { owner: OwnerRef::Pod(namespace, name), .. }) = action else { return None };
     let (id, held) = ledger.bound_to(namespace, name)?;
@@ -119,7 +119,7 @@ fn one_cut_short<'a>(ledger: &Ledger, action: &'a Action, changes: &[Change]) ->
     (row.pending.is_some() || spent >= tables.settings().entry_changes as usize).then_some(id)
 }
 
-/// Whether the new spec leaves every ordinal of the old one what it has.
+/// Whether every ordinal of the old spec keeps its addresses under the new one.
 fn only_grows(old: &ReserveSpec, new: &ReserveSpec) -> bool {
     let kept = |spec: &ReserveSpec| (spec.start, spec.pools.clone(), spec.fixed.clone(), spec.when_scaled);
     new.replicas >= old.replicas && kept(old) == kept(new)
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn former_addresses_are_at_risk_once_they_are_freed() {
+    fn superseded_addresses_are_at_risk_once_they_are_freed() {
         let other = |rolled_out| ReserveSpec { pools: vec!["b".into()], rolled_out, ..spec(3) };
         // No Pod is known to use an address. All are freed at once, unless Pods of an old template may still come.
         let mut without = ledger(vec![pool("a", 1), pool("b", 2), reserve(spec(3))]);
@@ -294,9 +294,9 @@ mod tests {
         assert_eq!(found(&mut bounded, reserve(spec(90))), lines([]));
     }
 
-    /// Otherwise a command about anything else would wait until the Pods of a large StatefulSet have been asked for.
+    /// Otherwise an unrelated command would wait for the Pod lookups of a large StatefulSet.
     #[test]
-    fn what_others_have_begun_to_free_is_not_at_risk_again() {
+    fn a_release_in_progress_is_not_at_risk_again() {
         let bounded = Action::PutSettings(PutSettings { entry_changes: Some(4), ..settings() });
         let mut begun = ledger(vec![pool("a", 1), reserve(spec(8)), bounded, reserve(spec(0))]);
         assert!(!begun.unbound(&id()).is_empty(), "some are still to be freed");
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(found(&mut ledger, Action::PutPool(PutPool { ranges: more, ..same })), of(0..0));
     }
 
-    /// The Pod of ordinal 1 keeps the former addresses of all, so none is freed yet.
+    /// The Pod of ordinal 1 keeps the superseded addresses of all, so none is freed yet.
     #[test]
     fn addresses_that_are_replaced_without_a_rollout_are_at_risk() {
         let Action::PutPool(put) = pool("a", 3) else { unreachable!("it is a pool") };

@@ -16,17 +16,16 @@ use jiff::Timestamp;
 use super::reconciler::Reconciler;
 use crate::ledger::Ledger;
 
-/// What one object asks for.
+/// The ledger actions for one object.
 pub struct Desired {
-    /// The object's key.
     pub key: Key,
     /// The object. `None` if the action deletes what the ledger holds for an object that is gone.
     pub live: Option<Arc<Live>>,
-    /// What the object asks for.
+    /// The next action.
     pub action: Action,
-    /// What it asks for after that, for its networks.
+    /// The remaining actions, for its networks.
     pub further: VecDeque<Action>,
-    /// Annotations of the object that cannot be read. The values last accepted count in their place.
+    /// The object's invalid annotations. The last accepted values apply instead.
     pub unread: Vec<FieldProblem>,
 }
 
@@ -42,20 +41,20 @@ impl Desired {
         Some(Desired { key, live, action: further.pop_front()?, further, unread })
     }
 
-    /// Goes on to its next action. Returns whether there is one.
+    /// Moves to the next action. Returns whether there is one.
     pub fn advance(&mut self) -> bool {
         self.further.pop_front().map(|next| self.action = next).is_some()
     }
 }
 
-/// After so many objects, others get this thread.
+/// The number of objects between two yields to the runtime.
 const YIELD: usize = 256;
 
 impl<L: Ledger> Reconciler<L> {
-    /// What these objects ask for, in the order in which it is to be proposed, and the Pods among those that are gone
-    /// which may still run. The ledger must know these before it learns anything else.
+    /// Returns the deleted Pods that may still run, which the ledger must record first, and the objects' actions in
+    /// proposal order.
     ///
-    /// Objects that are neither in the cache nor known to be deleted are queued as unproven.
+    /// Objects that are neither cached nor known to be deleted are queued for a deletion check.
     pub(super) async fn asked(&self, keys: Vec<Key>) -> (Vec<LosePod>, Vec<Desired>) {
         let mut asked = Vec::new();
         let mut lost = Vec::new();
@@ -98,7 +97,7 @@ impl<L: Ledger> Reconciler<L> {
         (lost, asked)
     }
 
-    /// What the ledger may record of an object. A StatefulSet has a further reservation on each network.
+    /// The IDs under which the ledger may record an object. A StatefulSet has another reservation on each network.
     pub(super) fn recorded_as(&self, key: &Key) -> Vec<ObjectId> {
         let mut objects = Vec::from_iter(key.object());
         if let Some(ObjectId::Reservation(id)) = key.object() {
@@ -131,8 +130,8 @@ impl<L: Ledger> Reconciler<L> {
         self.ledger.read(|ledger| !ledger.granted_to_pod(&key.namespace, &key.name, uid).is_empty())
     }
 
-    /// Whether a Pod names its addresses itself, and its ordinal has others. It was made from a newer template than the
-    /// ledger knows. If it were bound first, it would seem to use the address that its StatefulSet gives up next.
+    /// Whether a Pod requests fixed addresses other than its ordinal's: its template is newer than the ledger's. If it
+    /// were bound first, it would seem to use the address that its StatefulSet releases next.
     fn follows_its_set(&self, asked: &Desired) -> bool {
         let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, ordinal)), .. }), .. }) =
             &asked.action
@@ -144,7 +143,7 @@ impl<L: Ledger> Reconciler<L> {
         !held.is_empty() && object.is_some_and(|pod| translate::names_others(pod, |address| held.contains(address)))
     }
 
-    /// Whether a Pod follows its StatefulSet, whose command waits until the API server has been asked for Pods.
+    /// Whether a Pod must be proposed after its StatefulSet, whose command is waiting for a Pod lookup.
     pub(super) fn waits_for_its_set(&self, asked: &Desired) -> bool {
         let Action::Grant(Grant { owner: Owner::Pod(PodOwner { ordinal: Some((id, _)), .. }), .. }) = &asked.action
         else {
@@ -161,7 +160,7 @@ impl<L: Ledger> Reconciler<L> {
         }
         // The object may have taken the name of one that is gone, and for which the ledger still holds something.
         let object = key.object()?;
-        // An Attach may have been applied since `is_behind` looked. The feed then queues the Pod again.
+        // An Attach may have been applied since `is_cache_stale` ran. The feed then queues the Pod again.
         let gone = self.ledger.recorded(&object).filter(|uid| *uid != live.uid && !self.holds_itself(&key, uid))?;
         Desired::of(key, None, [deletion(object, gone)], Vec::new())
     }
@@ -223,8 +222,7 @@ impl<L: Ledger> Reconciler<L> {
         node.is_some_and(|node| self.ledger.read(|it| it.tables().nodes().get(node).is_some_and(|row| row.fenced)))
     }
 
-    /// The actions that an object asks for, and its annotations that cannot be read. An object that cannot be read or
-    /// translated is refused and asks for nothing.
+    /// An object's actions and invalid annotations. An object that cannot be parsed or translated is refused.
     fn action(&self, key: &Key, live: &Live) -> Option<(Vec<Action>, Vec<FieldProblem>)> {
         let object = match &live.object {
             Ok(object) => object,

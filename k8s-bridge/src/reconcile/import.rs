@@ -20,7 +20,7 @@ fn imports(pool: &Live) -> bool {
 }
 
 impl<L: Ledger> Reconciler<L> {
-    /// Grants a Pod the free addresses that it shows.
+    /// The action that grants a Pod the free addresses that it reports.
     pub(super) fn import(&self, live: &Live) -> Option<Action> {
         let Ok(Object::Pod(pod)) = &live.object else { return None };
         let mut items = Vec::new();
@@ -53,7 +53,7 @@ impl<L: Ledger> Reconciler<L> {
             let held = self.ledger.read(|ledger| ledger.granted_to_pod(&namespace, name, &live.uid).len());
             items.truncate(PER_POD_MAX.saturating_sub(held));
         }
-        // It still shows what the fence has freed.
+        // Such a Pod still reports the addresses that the fence has freed.
         (!items.is_empty() && !self.ends_on_fenced_node(live)).then_some(Action::Adopt(Adopt::Held(items)))
     }
 

@@ -20,12 +20,12 @@ use crate::ledger::{Ledger, Unproposed};
 const ENTRY_MAX: usize = 256;
 
 impl<L: Ledger> Reconciler<L> {
-    /// What the ledger has to know of the Pod that it records under a name. `is_gone` says of its UID whether it is proven
-    /// that the object is gone. `None` if it is not, or if no container of it runs.
+    /// The command for the Pod that the ledger records under `key`. `None` unless `is_gone` confirms the deletion of
+    /// its UID and its containers may still run.
     pub(super) fn lost_pod(&self, key: &Key, is_gone: impl FnOnce(&Name) -> bool) -> Option<LosePod> {
         let uid = self.ledger.recorded(&key.object().filter(|_| key.kind == Kind::Pod)?).filter(is_gone)?;
         let Remains { node, grace } = self.objects.cache.remains(key, &uid)?;
-        // The ledger takes a Node that it does not know for a deleted one. It may not know this one yet.
+        // The ledger treats an unknown Node as deleted, and may not know this one yet.
         let node = node.filter(|node| {
             let node = Key::cluster(Kind::Node, node.clone());
             let is_known = node.object().is_some_and(|node| self.ledger.recorded(&node).is_some());
@@ -34,16 +34,15 @@ impl<L: Ledger> Reconciler<L> {
         Some(LosePod { namespace: key.namespace.clone(), name: key.name.clone(), uid, node, grace })
     }
 
-    /// Whether the ledger knows which Nodes there are and what they do. That decides for how long it keeps the addresses
-    /// of lost Pods. Mode `antrea` follows no Nodes, and keeps none.
+    /// Whether the ledger has the current state of the Nodes, which decides how long it keeps the addresses of lost
+    /// Pods. Mode `antrea` watches no Nodes, and keeps none.
     fn knows_nodes(&self) -> bool {
         self.feedback
             .report
             .change(|state| state.lanes.get(&Lane::Placement).is_none_or(|placement| placement.phase == Phase::Working))
     }
 
-    /// Reports lost Pods to the ledger. Returns those that could not be reported. They are queued again, and until then
-    /// nothing may free what they had.
+    /// Records lost Pods in the ledger. Returns and requeues the failed ones, whose addresses must not be freed yet.
     pub(super) async fn lose_pods(&self, lost: Vec<LosePod>) -> Result<BTreeSet<Key>, Deposed> {
         if !self.knows_nodes() {
             let untold: BTreeSet<Key> = lost.iter().map(|it| Key::pod(&it.namespace, &it.name)).collect();

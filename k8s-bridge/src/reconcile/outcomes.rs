@@ -19,11 +19,11 @@ use super::reconciler::Reconciler;
 use crate::events::{Event, last_due};
 use crate::ledger::Ledger;
 
-/// After this long a refused object gets another look. The reason for the refusal may be gone.
+/// The delay before a refused object is retried, because the reason may be gone.
 const AGAIN: Duration = Duration::from_secs(30);
 
 impl<L: Ledger> Reconciler<L> {
-    /// The ledger says what the object asks for.
+    /// Handles an object whose desired state the ledger now reflects.
     pub(super) fn accepted(&self, asked: &Desired) {
         self.queues.reconcile.succeeded(&asked.key);
         self.objects.cache.forget_former(&asked.key, asked.live.as_ref().map(|live| &live.uid));
@@ -41,7 +41,7 @@ impl<L: Ledger> Reconciler<L> {
         self.warn_holders(&asked.key, &asked.action);
     }
 
-    /// Warns those who hold an address that this pool or Node withholds. For a holder that is no Kubernetes object, the
+    /// Warns the holders of addresses that this pool or Node withholds. For a holder that is no Kubernetes object, the
     /// Event is about the pool or the Node.
     fn warn_holders(&self, key: &Key, action: &Action) {
         for (address, holder, why) in self.ledger.read(|ledger| ledger.held_though_withheld(action)) {
@@ -59,7 +59,6 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// The ledger refuses what the object asks for.
     pub(super) fn refused(&self, asked: &Desired, reason: ConditionReason, message: String) {
         let Some(live) = &asked.live else {
             // The ledger holds the name for another source, and nothing for the object that is gone.
@@ -70,7 +69,6 @@ impl<L: Ledger> Reconciler<L> {
         self.queues.reconcile.add_after(asked.key.clone(), AGAIN);
     }
 
-    /// An object has fields that cannot be read.
     pub(super) fn refuse_malformed(&self, key: &Key, live: &Live, problems: &[FieldProblem]) {
         let message = problems.iter().map(FieldProblem::message).collect::<Vec<_>>().join("; ");
         self.refuse(key, live, Refusal { reason: ConditionReason::MALFORMED, message, generation: live.generation });
@@ -78,8 +76,8 @@ impl<L: Ledger> Reconciler<L> {
 
     fn refuse(&self, key: &Key, live: &Live, refusal: Refusal) {
         let (now, message) = (Timestamp::now(), refusal.message.clone());
-        // A new leader finds every refusal of its predecessors again. It does not know since when they last, but most
-        // objects that are refused were written like that from the beginning.
+        // A new leader finds every refusal of its predecessors again. It does not know when each began, but most
+        // refused objects were invalid from their creation.
         let is_found_again = !self.feedback.report.is_working();
         let created = || live.object.as_ref().ok()?.metadata().creation_timestamp;
         let since = if is_found_again { created().unwrap_or(now) } else { now };
@@ -92,7 +90,7 @@ impl<L: Ledger> Reconciler<L> {
         self.queues.mirror_if_written(key);
     }
 
-    /// Nothing is wrong with an object.
+    /// Clears an object's refusal, and emits an Event if it had one.
     pub(super) fn accept(&self, key: &Key) {
         if self.feedback.accept(key) {
             let uid = self.objects.cache.uid(key).unwrap_or_default();
@@ -102,7 +100,6 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// Forgets what was noted about an object that is gone.
     pub(super) fn forget(&self, key: &Key) {
         self.misaddressed.remove(key);
         self.ahead.remove(key);
@@ -111,7 +108,7 @@ impl<L: Ledger> Reconciler<L> {
         self.queues.mirror_if_written(key);
     }
 
-    /// An object would free an address with which the Pod of another ordinal runs. The object is looked at again later.
+    /// Reports and requeues an object that would free an address which the Pod of another ordinal uses.
     pub(super) fn keep(&self, key: Key, address: IpAddr, user: &Key) {
         let why =
             format!("cannot release {address}: {user} still uses it, although it is reserved for another ordinal");
@@ -150,7 +147,7 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// Warns of an object by an Event. Returns whether there was room for it.
+    /// Emits a Warning Event. Returns `false` if the queue was full.
     pub(super) fn warn(&self, key: &Key, live: &Live, reason: EventReason, note: String) -> bool {
         self.feedback.recorder.record(Event::new(key.clone(), live.uid.clone(), reason, note))
     }

@@ -9,8 +9,8 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::Deposed;
 
 impl<L: Ledger> Reconciler<L> {
-    /// Reconciles whatever is due in a lane, until this replica no longer leads. Keys that come during a pass wait for
-    /// the next. A pass waits for the ledger alone, and never for the API server.
+    /// Reconciles a lane's due keys until this replica is deposed. Keys that arrive during a pass wait for the next. A
+    /// pass blocks only on the ledger, never on the API server.
     pub async fn run(&self, lane: Lane) {
         loop {
             let keys = self.queues.reconcile.of(lane).take().await;
@@ -20,14 +20,14 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// Reconciles what is due in a lane now, if anything is.
+    /// Reconciles the keys that are due in a lane now, if any.
     pub async fn run_once(&self, lane: Lane) -> Result<(), Deposed> {
         let queue = self.queues.reconcile.of(lane);
         if queue.due() == 0 { Ok(()) } else { self.pass(queue.take().await).await }
     }
 
-    /// Reads these objects, and proposes what they ask for. A command that may free addresses in use is proposed by a
-    /// later pass, once the API server has been asked for their Pods.
+    /// Proposes the actions of these objects. A command that may free addresses in use is left to a later pass, after
+    /// its Pods have been looked up in the API server.
     pub async fn pass(&self, keys: Vec<Key>) -> Result<(), Deposed> {
         let began = Instant::now();
         let (lost, mut asked) = self.asked(keys).await;

@@ -17,10 +17,10 @@ use super::addresses_at_risk::AddressesAtRisk;
 /// An ordinal of a StatefulSet.
 pub type Ordinal = (StatefulSetId, u32);
 
-/// Why it is not known which Pods of a StatefulSet exist.
+/// The error of each StatefulSet whose Pod lookup failed.
 pub type Unknown = BTreeMap<StatefulSetId, String>;
 
-/// The questions about Pods, during one leader session.
+/// The Pod lookups of one leader session.
 #[derive(Debug, Default)]
 pub struct PodChecks {
     state: Mutex<State>,
@@ -29,54 +29,53 @@ pub struct PodChecks {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Counts questions and unbindings, so that it is known which came first.
+    /// A logical clock that orders lookups and unbindings.
     clock: u64,
     questions: BTreeMap<Key, Question>,
-    /// What is to be asked for in each Namespace.
+    /// The pending check of each Namespace.
     due: BTreeMap<Name, Check>,
-    /// The Namespaces in which Pods are being asked for. What comes meanwhile is asked for together afterwards.
+    /// The Namespaces with a check in progress. Lookups that arrive meanwhile are batched into the next one.
     running: BTreeSet<Name>,
-    /// When each ordinal lost its Pod, since the oldest question.
+    /// When each ordinal lost its Pod, since the oldest lookup.
     unbound: BTreeMap<Ordinal, u64>,
 }
 
-/// What has to be known before an object's command is proposed.
+/// The lookup that must complete before an object's command is proposed.
 #[derive(Debug)]
 struct Question {
     ordinals: BTreeSet<Ordinal>,
-    /// When it was asked.
+    /// The logical time of the request.
     at: u64,
-    /// The Namespaces without an answer.
+    /// The number of Namespaces without a result.
     open: usize,
-    /// Why it has no whole answer.
+    /// The first error.
     unknown: Option<String>,
 }
 
-/// Ordinals in one Namespace whose Pods are to be asked for together.
+/// A batch of ordinals in one Namespace whose Pods are looked up together.
 #[derive(Debug)]
 pub struct Check {
-    /// The Namespace.
     pub namespace: Name,
     /// The ordinals, with their addresses.
     pub at_risk: AddressesAtRisk,
-    /// The objects that wait for the answer.
+    /// The objects that wait for the result.
     objects: BTreeSet<Key>,
-    /// When the first of them asked.
+    /// The logical time of the first request.
     at: u64,
 }
 
-/// The objects whose questions are closed.
+/// The objects whose lookups have finished.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Closed {
-    /// All of their Pods are known.
+    /// All of their Pods were looked up.
     pub answered: Vec<Key>,
-    /// Some are not, and why. They have to ask again.
+    /// The lookup failed with this error, and must be requested again.
     pub unknown: Vec<(Key, String)>,
 }
 
 impl PodChecks {
-    /// Asks which Pods of these ordinals exist. An object has one question at a time: if the previous one is still
-    /// open, the object gets another look after its answer anyway.
+    /// Requests a lookup of the Pods of these ordinals. An object has one lookup at a time: if one is pending, the
+    /// object is reconciled again after it anyway.
     pub fn ask(&self, key: &Key, at_risk: AddressesAtRisk) {
         let mut state = self.state.lock();
         if state.questions.contains_key(key) {
@@ -104,14 +103,13 @@ impl PodChecks {
         self.asked.notify_one();
     }
 
-    /// Whether an object's command waits for an answer.
     pub fn has_question(&self, key: &Key) -> bool {
         self.state.lock().questions.contains_key(key)
     }
 
-    /// Whether the object's question is answered for all of these ordinals. The answer is used up.
+    /// Consumes the object's result, and returns whether it covers all of these ordinals.
     ///
-    /// It says nothing about an ordinal that has lost its Pod since the question: the Pod's successor may run already.
+    /// It does not cover an ordinal that has lost its Pod since the request: the Pod's successor may run already.
     pub fn is_answered(&self, key: &Key, at_risk: &AddressesAtRisk) -> bool {
         let mut state = self.state.lock();
         let answered = match state.questions.get(key) {
@@ -131,7 +129,7 @@ impl PodChecks {
         all_known
     }
 
-    /// Drops the answer to an object that asks for nothing any more.
+    /// Drops the result of an object that no longer has an action.
     pub fn forget_answer(&self, key: &Key) {
         self.is_answered(key, &AddressesAtRisk::new());
     }
@@ -147,7 +145,7 @@ impl PodChecks {
         state.unbound.extend(ordinals.into_iter().map(|ordinal| (ordinal, at)));
     }
 
-    /// Waits until Pods are to be asked for in a Namespace in which none are being asked for.
+    /// Waits for a pending check in a Namespace that has none in progress.
     pub async fn next(&self) -> Check {
         loop {
             if let Some(check) = self.take_due() {
@@ -166,7 +164,7 @@ impl PodChecks {
         state.due.remove(&namespace)
     }
 
-    /// Ends a check. `unknown` has the StatefulSets of which not all Pods are known.
+    /// Finishes a check. `unknown` has the StatefulSets whose lookup failed.
     pub fn end(&self, check: Check, unknown: &Unknown) -> Closed {
         let mut state = self.state.lock();
         state.running.remove(&check.namespace);
@@ -219,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_in_a_namespace_are_asked_together_while_another_is_asked() {
+    fn lookups_in_a_namespace_are_batched_while_another_runs() {
         let checks = PodChecks::default();
         checks.ask(&pool("a"), at_risk(&["x"], &[0]));
         let first = checks.take_due().expect("it is due");
@@ -245,9 +243,9 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_once_and_only_for_ordinals_that_kept_their_state() {
+    fn a_result_counts_once_and_only_for_ordinals_that_kept_their_state() {
         let checks = PodChecks::default();
-        // The other question stays open, so all unbindings are noted.
+        // The other lookup stays pending, so all unbindings are recorded.
         checks.ask(&pool("other"), at_risk(&["y"], &[0]));
         let other = checks.take_due().expect("it is due");
         for (ordinals, known) in [(&[0, 3][..], true), (&[1], false), (&[0, 2], false), (&[], true)] {

@@ -17,7 +17,7 @@ use super::reconciler::Reconciler;
 use crate::ledger::term_ledger::Deposed;
 use crate::ledger::{Ledger, Unproposed};
 
-/// After this long a Pod is looked at again whose StatefulSet has to go first.
+/// The retry delay of a Pod that must be proposed after its StatefulSet.
 const SET_FIRST: Duration = Duration::from_millis(100);
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
@@ -25,8 +25,8 @@ const ENTRY_MAX: usize = 256;
 impl<L: Ledger> Reconciler<L> {
     /// Proposes actions that do not depend on each other.
     ///
-    /// An action whose preview is refused is not proposed, because it would fill the log for as long as it is refused.
-    /// It may be accepted once the others are applied, so it then gets another look.
+    /// An action whose preview is rejected is not proposed, because its retries would fill the log. It is previewed
+    /// again once the others are applied.
     pub(super) async fn propose(&self, mut asked: Vec<Desired>) -> Result<(), Deposed> {
         loop {
             let (mut refused, mut unfinished) = (Vec::new(), Vec::new());
@@ -49,8 +49,8 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// The actions that can be proposed now: they change something, and free no address that a Pod may use. If this is
-    /// not known, the Pods are asked for, and the object gets another look afterwards.
+    /// The actions that can be proposed now: they change something, and free no address that a Pod may use. If that is
+    /// unknown, a Pod lookup is requested, and the object is reconciled again afterwards.
     async fn ready(&self, asked: Vec<Desired>, refused: &mut Vec<(Desired, Rejection)>) -> Vec<Desired> {
         let mut ready = Vec::new();
         let mut used = BTreeMap::new();
@@ -92,9 +92,9 @@ impl<L: Ledger> Reconciler<L> {
         self.ledger.read(|ledger| addresses_at_risk(ledger, &asked.action, changes))
     }
 
-    /// An address that these changes free, and a Pod that runs with it although it is another ordinal's. That happens if
-    /// fixed addresses were exchanged while no replica looked, and the Pods got what they name themselves. `used` keeps
-    /// the addresses of such Pods by Namespace.
+    /// An address that these changes free although the Pod of another ordinal uses it, with that Pod. That happens if
+    /// fixed addresses were swapped while no replica was watching, and the Pods got the ones that they request. `used`
+    /// caches the addresses of such Pods by Namespace.
     fn used_elsewhere(
         &self,
         changes: &[Change],

@@ -5,21 +5,18 @@ use std::time::Duration;
 use holdfast_k8s_objects::Node;
 use jiff::{SignedDuration, Timestamp};
 
-/// How long the condition `Ready` of a Node must have changed before that counts.
-///
-/// Both spans are counted from the condition's own `lastTransitionTime`.
+/// Debounces a Node's `Ready` condition. Both delays count from the condition's `lastTransitionTime`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Readiness {
-    /// How long a Node may be without Ready before it counts as gone.
+    /// How long a Node may be `NotReady` before it counts as not ready.
     pub grace: Duration,
-    /// How long a Node that returns must have been Ready before it counts as there.
+    /// How long a returning Node must be `Ready` before it counts as ready.
     pub stable: Duration,
 }
 
 impl Readiness {
-    /// Whether a Node counts as there at a time, and after how long to ask again if nothing else changes.
-    ///
-    /// `before` says whether the Node counted as there so far. It is `None` for a Node that was not known.
+    /// Whether a Node counts as ready, and the delay after which to evaluate it again. `before` is the previous result,
+    /// or `None` for a new Node.
     pub fn of(self, node: &Node, before: Option<bool>, now: Timestamp) -> (bool, Option<Duration>) {
         let condition = node.status.conditions.iter().find(|condition| &*condition.kind == "Ready");
         let is_ready = condition.is_some_and(|condition| &*condition.status == "True");
@@ -32,7 +29,7 @@ impl Readiness {
     }
 }
 
-/// What is left of a span that began at `since`. If that is in the future by this clock, the whole span is left.
+/// The remainder of a span that began at `since`. If that is in the future by this clock, the whole span remains.
 fn left(since: Timestamp, span: Duration, now: Timestamp) -> Duration {
     let passed = now.duration_since(since).max(SignedDuration::ZERO).unsigned_abs();
     span.saturating_sub(passed)
@@ -59,12 +56,12 @@ mod tests {
         let at = |seconds| Timestamp::from_second(seconds).expect("is a time");
         let left = |seconds| Some(Duration::from_secs(seconds));
         for (status, before, now, expected) in [
-            // Not Ready since 100: it counts as there until 130.
+            // Not Ready since 100: it counts as ready until 130.
             ("False", Some(true), 100, (true, left(30))),
             ("Unknown", Some(true), 129, (true, left(1))),
             ("False", Some(true), 130, (false, None)),
             ("False", Some(false), 101, (false, None)),
-            // Ready since 100: it counts as there from 110 on.
+            // Ready since 100: it counts as ready from 110 on.
             ("True", Some(false), 100, (false, left(10))),
             ("True", Some(false), 110, (true, None)),
             ("True", Some(true), 100, (true, None)),

@@ -10,27 +10,26 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{LaneQueues, Objects, WorkQueues};
 
-/// Brings the ledger what objects ask for, during one leader session.
+/// Reconciles objects into the ledger, during one leader session.
 pub struct Reconciler<L> {
     pub(super) ledger: TermLedger<L>,
     pub(super) objects: Arc<Objects>,
     pub(super) queues: Arc<WorkQueues>,
     pub(super) feedback: Arc<Feedback>,
     pub(super) readiness: Readiness,
-    /// Objects that may be gone. The API server is to be asked for each.
+    /// Objects whose deletion must be confirmed with the API server.
     pub(super) unproven: LaneQueues,
-    /// Questions about Pods that may use addresses which a command would free.
+    /// Lookups of Pods that may use addresses which a command would free.
     pub(super) pod_checks: PodChecks,
     /// Pods whose status does not show their address. Each gets one Event, unless another interface has the address.
     pub(super) misaddressed: SeenSet,
-    /// Pods that the ledger knows and no watch has shown yet.
+    /// Pods that the ledger knows and no watch has reported yet.
     pub(super) ahead: SeenSet,
-    /// Pools for which all Pods were asked what they have from another IPAM.
+    /// Pools for which all Pods have been queued for import.
     pub(super) importing: SeenSet,
 }
 
 impl<L: Ledger> Reconciler<L> {
-    /// A reconciler that has seen nothing yet.
     pub fn new(
         ledger: TermLedger<L>,
         objects: Arc<Objects>,

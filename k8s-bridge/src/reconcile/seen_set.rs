@@ -21,7 +21,6 @@ impl SeenSet {
         self.0.lock().insert(key.clone(), uid.clone());
     }
 
-    /// Removes the object of this name.
     pub fn remove(&self, key: &Key) {
         self.0.lock().remove(key);
     }

@@ -21,11 +21,11 @@ use crate::ledger::term_ledger::TermLedger;
 
 /// The most releases in one entry.
 const ENTRY_MAX: usize = 200;
-/// The time between two lists of the Services, while addresses are held for any.
+/// The interval between lists of the Services, while addresses are held for any.
 const PERIOD: Duration = Duration::from_mins(5);
 /// The annotation of a Service that names the pool of its load-balancer address.
 const POOL: &str = "service.antrea.io/external-ip-pool";
-/// How the name of an owner begins that stands for a Service.
+/// The prefix of an owner name that stands for a Service.
 const SERVICE: &str = "Service ";
 
 /// The addresses that the ledger holds for Services, during one leader session.
@@ -45,12 +45,11 @@ struct LoadBalancer {
 }
 
 impl<L: Ledger> Services<L> {
-    /// `report` learns of failures.
     pub fn new(ledger: TermLedger<L>, client: Client, report: Arc<Report>) -> Services<L> {
         Services { ledger, client, report }
     }
 
-    /// The addresses that the existing Services have. Asks until the API server answers.
+    /// The claims of the existing Services. Retries until the API server responds.
     pub async fn to_adopt(&self) -> Vec<AdoptItem> {
         let item = |it: LoadBalancer| {
             let by = AdoptedBy::Owner(Owner::Named { name: it.name, uid: it.uid });
@@ -59,7 +58,7 @@ impl<L: Ledger> Services<L> {
         self.load_balancers().await.into_iter().filter_map(item).collect()
     }
 
-    /// Releases what is held for Services that are gone, until the future is dropped.
+    /// Releases the addresses of deleted Services, until the future is dropped.
     pub async fn run(self) {
         loop {
             self.release_gone().await;

@@ -23,7 +23,7 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
 
-/// What a proxy answers.
+/// A proxy's error page.
 const PAGE: &str = "<html><body>404 Not Found</body></html>";
 
 /// A reconciler between a ledger and an API server that has no objects yet.
@@ -71,7 +71,7 @@ impl Fixture {
         key
     }
 
-    /// Asks for all objects that no informer has shown.
+    /// Runs the deletion check of all unlisted objects.
     async fn sweep(&self) {
         for lane in Lane::ALL {
             self.reconciler.sweep(lane);
@@ -86,7 +86,7 @@ impl Fixture {
         self.reconciler.pass(vec![key.clone()]).await.expect("it leads");
     }
 
-    /// The same, and another look if the API server was to be asked for Pods first.
+    /// Reconciles a key, and again after any Pod lookup.
     async fn reconcile(&self, key: &Key) {
         self.pass(key).await;
         if let Some(check) = self.reconciler.pod_checks.take_due() {
@@ -148,7 +148,7 @@ async fn objects_that_a_proxy_does_not_find_keep_what_they_hold() {
     assert_eq!((known(), fixture.held()), ([2, 1, 1, 1], 4));
     assert!(fixture.last_error().contains("404"), "{}", fixture.last_error());
     fixture.api.unhide();
-    // What others still use may go one sweep later.
+    // Addresses that others still use may be released one sweep later.
     for _ in 0..3 {
         fixture.sweep().await;
     }
@@ -239,13 +239,13 @@ async fn a_pod_that_is_deleted_by_force_may_still_run() {
 }
 
 #[tokio::test]
-async fn a_pod_whose_successor_is_shown_may_still_run() {
+async fn a_pod_whose_successor_is_cached_may_still_run() {
     let fixture = beside_a_silent_node();
     fixture.show::<Pods>(&on_node(0, "pod-0", "Running"));
     let key = fixture.show::<Pods>(&on_node(0, "pod-0-again", "Pending"));
     fixture.reconcile(&key).await;
     assert_eq!(lost_on(&fixture), [Some("n".to_owned())]);
-    // Of one that was never shown nobody knows where it ran.
+    // The Node of a Pod that was never cached is unknown.
     let fixture = beside_a_silent_node();
     let key = fixture.show::<Pods>(&on_node(0, "pod-0-again", "Pending"));
     fixture.reconcile(&key).await;
@@ -306,7 +306,7 @@ async fn a_pod_of_a_newer_template_does_not_keep_the_address_of_the_older_one() 
         fixture.api.put("/api/v1/namespaces/db/pods/pg-0", |it| *it = again.clone());
         let (pod, set) = (fixture.show::<Pods>(&again), fixture.show::<StatefulSets>(&set("10.0.0.16")));
         fixture.reconciler.pass(vec![pod.clone(), set.clone()]).await.expect("it leads");
-        // The former address may be used, so the API server is asked before the StatefulSet counts, and then the Pod.
+        // The previous address may be in use, so a Pod lookup comes first, then the StatefulSet, and then the Pod.
         fixture.reconcile(&set).await;
         fixture.pass(&pod).await;
         fixture.ledger.read(|ledger| {
@@ -367,7 +367,7 @@ async fn an_address_that_another_ordinals_pod_runs_with_is_not_freed() {
 }
 
 #[tokio::test]
-async fn many_pods_that_no_list_showed_are_asked_for_together() {
+async fn many_unlisted_pods_are_looked_up_together() {
     let fixture = Fixture::new();
     fixture.declare::<StatefulSets>(&set(30));
     for ordinal in 0..30 {
@@ -385,7 +385,7 @@ async fn many_pods_that_no_list_showed_are_asked_for_together() {
 /// A Pod is gone, and its successor may run unseen. While the API server is asked, the StatefulSet wants the ordinal
 /// again.
 #[tokio::test]
-async fn an_object_that_changes_while_pods_are_asked_for_is_taken_as_it_is_then() {
+async fn an_object_that_changes_during_a_pod_lookup_is_reconciled_in_its_latest_version() {
     let fixture = Fixture::new();
     fixture.declare::<StatefulSets>(&set(3));
     let key = fixture.show::<StatefulSets>(&set(0));
@@ -400,7 +400,7 @@ async fn an_object_that_changes_while_pods_are_asked_for_is_taken_as_it_is_then(
 }
 
 #[tokio::test]
-async fn a_seen_deletion_frees_nothing_before_the_successor_is_asked_for() {
+async fn a_delete_event_frees_nothing_before_the_successor_is_looked_up() {
     let fixture = Fixture::new();
     fixture.declare::<StatefulSets>(&set(1));
     fixture.declare::<Pods>(&pod(0));
@@ -427,7 +427,7 @@ async fn a_refused_command_is_not_proposed() {
 }
 
 #[tokio::test]
-async fn a_refusal_that_a_new_leader_finds_is_no_news() {
+async fn a_refusal_that_a_new_leader_finds_is_emitted_as_a_repetition() {
     let mut fixture = Fixture::new();
     let mut malformed = set(1);
     malformed["metadata"]["creationTimestamp"] = "2026-01-01T00:00:00Z".into();

@@ -23,20 +23,17 @@ use super::pod_checks::{Check, Unknown};
 use super::reconciler::Reconciler;
 use crate::ledger::{Ledger, Unproposed};
 
-/// The most Pods of a Namespace that are asked for by name. For more, the Namespace is listed.
+/// The most Pods of a Namespace that are fetched by name. For more, the Namespace is listed.
 pub const BY_NAME_MAX: usize = 20;
-/// The most requests for Pods of a Namespace at the same time.
+/// The limit applies to each Namespace.
 const AT_ONCE: usize = 16;
-/// The most Namespaces in which Pods are asked for at the same time.
 const NAMESPACES_AT_ONCE: usize = 8;
 /// The most commands in one entry.
 const ENTRY_MAX: usize = 256;
-/// After this long a watch should have shown a Pod that was bound before.
+/// The time within which the watch should report a Pod that was bound ahead of it.
 const SHOWN_AFTER: Duration = Duration::from_secs(5);
 
-/// A Pod that was found.
 struct Found {
-    /// The StatefulSet that it belongs to.
     id: StatefulSetId,
     key: Key,
     /// The action that binds it.
@@ -44,7 +41,7 @@ struct Found {
 }
 
 impl<L: Ledger> Reconciler<L> {
-    /// Answers the questions about Pods until the future is dropped. Objects whose Pods are known get another look.
+    /// Runs Pod lookups until the future is dropped, and requeues the objects that waited for them.
     pub async fn run_pod_checks(&self) {
         let mut running = FuturesUnordered::new();
         loop {
@@ -69,8 +66,7 @@ impl<L: Ledger> Reconciler<L> {
         }
     }
 
-    /// Binds the Pods of these ordinals that exist. All are in this Namespace. Returns the StatefulSets whose Pods are
-    /// not all known.
+    /// Binds the existing Pods of these ordinals, which are all in `namespace`. Returns the errors by StatefulSet.
     pub(super) async fn bind_unobserved_pods(&self, namespace: &Name, at_risk: &AddressesAtRisk) -> Unknown {
         let mut unknown = Unknown::new();
         let pods: usize = at_risk.values().map(BTreeMap::len).sum();
@@ -121,11 +117,11 @@ impl<L: Ledger> Reconciler<L> {
         }
         info!(object = %key, "found a Pod that the watch has not reported yet");
         self.ahead.insert(key, &pod.uid);
-        // A Pod that is deleted before the watch shows it is never shown. Another look then finds that it is gone.
+        // The watch may never report a Pod that is deleted soon. Another reconcile then finds that it is gone.
         self.queues.reconcile.add_after(key.clone(), SHOWN_AFTER);
     }
 
-    /// Finds Pods by their names. Notes the StatefulSets of which one is not known.
+    /// GETs Pods by name, and adds the errors to `unknown`.
     async fn find_by_name(&self, at_risk: &AddressesAtRisk, unknown: &mut Unknown) -> Vec<Found> {
         let of_set = |(id, held): (&StatefulSetId, &Held)| {
             let id = id.clone();

@@ -9,17 +9,17 @@ use tokio::time::Instant;
 
 use super::rate_limit::RateLimit;
 
-/// The burst is what the rate gives in so many seconds.
+/// The burst, in seconds of the rate.
 const BURST: u64 = 8;
-/// A status of at most so many bytes is small.
+/// The largest status that counts as small.
 const SMALL: usize = 16 << 10;
-/// One object gets at most this part of the rate.
+/// One object gets at most `1 / SHARE` of the rate.
 const SHARE: u64 = 8;
 
-/// A budget in bytes for the status of all objects.
+/// A byte rate limit on the status writes of all objects.
 ///
-/// Small statuses never wait for large ones: they wait only for each other, and for that they have half of the rate.
-/// What they use is missing from what is left for large ones, which thus have the other half at least.
+/// Small statuses never wait for large ones: they have their own limit of half the rate. Their bytes also count against
+/// the total, so large ones get at least the other half.
 #[derive(Debug)]
 pub struct ByteRateLimit {
     rate: u64,
@@ -28,7 +28,7 @@ pub struct ByteRateLimit {
 }
 
 impl ByteRateLimit {
-    /// `rate` bytes a second.
+    /// `rate` is in bytes per second.
     pub fn new(rate: u64) -> ByteRateLimit {
         ByteRateLimit {
             rate,
@@ -37,13 +37,13 @@ impl ByteRateLimit {
         }
     }
 
-    /// Takes the bytes of one status. It may be written from the returned time on.
+    /// Reserves the bytes of one status, and returns when it may be written.
     pub fn take(&self, now: Instant, bytes: usize) -> Instant {
         let of_all = self.all.take_many(now, bytes as u64);
         if bytes <= SMALL { self.small.take_many(now, bytes as u64) } else { of_all }
     }
 
-    /// Counts the bytes of a status that could not wait.
+    /// Charges the bytes of a status that bypassed the limit.
     pub fn overdraw(&self, now: Instant, bytes: usize) {
         self.all.overdraw(now, bytes as u64);
         if bytes <= SMALL {
@@ -51,12 +51,11 @@ impl ByteRateLimit {
         }
     }
 
-    /// See [`RateLimit::used`].
     pub fn used(&self, now: Instant) -> f64 {
         self.all.used(now)
     }
 
-    /// The shortest time from a write of so many bytes to the next one of the same object.
+    /// The minimum interval between a write of this size and the next write of the same object.
     pub fn pace(&self, bytes: usize) -> Duration {
         Duration::from_millis((bytes as u64).saturating_mul(SHARE * 1_000) / self.rate.max(1))
     }
@@ -78,7 +77,7 @@ mod tests {
         assert_eq!(large, [0, 0, 0, 0, 2, 4, 6]);
         let small: Vec<u64> = (0..2_048).map(|_| seconds(budget.take(now, KIB))).collect();
         assert!(small.iter().all(|at| *at == 0));
-        // Small ones wait for each other, and what they took is missing from what is left for large ones.
+        // Small ones wait for each other, and their bytes count against the large ones.
         assert_eq!((budget.take(now, 16 * KIB) - now).as_millis(), 62);
         assert_eq!(seconds(budget.take(now, KIB * KIB)), 12);
     }

@@ -11,31 +11,29 @@ use tokio::time::Instant;
 
 use super::rate_limit::RateLimit;
 
-/// The burst of one Namespace is what the rate of all statuses gives in so many seconds.
+/// The burst of one Namespace, in seconds of the total status rate.
 const BURST: u64 = 64;
 
-/// How many bytes of status are written at once because Pods wait for them.
+/// A byte rate limit on the status writes that Pods are waiting for.
 ///
-/// Each Namespace has a budget of its own, so that one that uses it up delays itself alone. A budget for all of them
-/// keeps etcd from filling up if many Namespaces do the same.
+/// Each Namespace has its own limit, so it can only delay itself. A shared limit keeps many Namespaces together from
+/// filling etcd.
 #[derive(Debug)]
 pub struct PodRateLimit {
-    /// Bytes a second that all statuses have.
+    /// The total status rate, in bytes per second.
     rate: u64,
     all: RateLimit,
-    /// Those that are not full.
+    /// Only the limits whose burst is partly used.
     namespaces: Mutex<BTreeMap<Name, RateLimit>>,
 }
 
 impl PodRateLimit {
-    /// `rate` is that of all statuses, in bytes a second. A Namespace has half of it, and all of them have twice as much
-    /// together.
+    /// `rate` is the total status rate in bytes per second. Each Namespace gets half of it, and all together twice.
     pub fn new(rate: u64) -> PodRateLimit {
         PodRateLimit { rate, all: RateLimit::new(rate * 2, rate * BURST * 4), namespaces: Mutex::default() }
     }
 
-    /// From when a status of so many bytes may be written because Pods of these Namespaces wait for it. It is enough if
-    /// one of the Namespaces has enough left.
+    /// When a status that Pods of these Namespaces wait for may be written. One Namespace with capacity is enough.
     pub fn when(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) -> Instant {
         let known = self.namespaces.lock();
         let of = |namespace: &Name| known.get(namespace).map_or(now, |budget| budget.when(now, bytes as u64));
@@ -43,7 +41,7 @@ impl PodRateLimit {
         first.max(self.all.when(now, bytes as u64))
     }
 
-    /// Counts the bytes of a status that was written because Pods of these Namespaces waited for it.
+    /// Charges a written status to the Namespaces whose Pods waited for it.
     pub fn wrote(&self, now: Instant, bytes: usize, namespaces: &BTreeSet<Name>) {
         self.all.overdraw(now, bytes as u64);
         let mut known = self.namespaces.lock();
@@ -54,7 +52,6 @@ impl PodRateLimit {
         }
     }
 
-    /// See [`RateLimit::used`].
     pub fn used(&self, now: Instant) -> f64 {
         self.all.used(now)
     }
@@ -84,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_that_uses_up_its_budget_delays_itself_alone() {
+    fn a_namespace_over_its_limit_delays_only_itself() {
         let budget = PodRateLimit::new(512 << 10);
         let begin = Instant::now();
         // 32 MiB at once, and then 1 MiB every 4 s.
@@ -94,7 +91,7 @@ mod tests {
         assert!(budget.when(now, MIB, &["loop".into()].into()) > now);
         assert_eq!(budget.when(now, MIB, &["other".into()].into()), now);
         assert_eq!(budget.when(now, MIB, &["loop".into(), "other".into()].into()), now);
-        // Budgets that are full again are forgotten.
+        // Limits that have refilled are dropped.
         let later = now + Duration::from_mins(10);
         budget.wrote(later, MIB, &["other".into()].into());
         assert_eq!(budget.namespaces.lock().len(), 1);
@@ -104,7 +101,7 @@ mod tests {
     fn many_namespaces_together_have_a_bound_too() {
         let budget = PodRateLimit::new(512 << 10);
         let begin = Instant::now();
-        // Every 6 s another Namespace begins, with a budget that is full.
+        // Every 6 s another Namespace starts, with its whole burst.
         let turn = |turn: u64| written(&budget, begin + Duration::from_secs(6 * turn), 6, &[&turn.to_string()]);
         let count: usize = (0..100).map(turn).sum();
         assert!((700..=760).contains(&count), "{count}");

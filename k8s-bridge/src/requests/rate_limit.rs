@@ -5,12 +5,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Allows a burst, and then so much each second: of requests, or of bytes. Each taker gets the time from which it may
-/// send its request.
+/// A token bucket for requests or bytes. It never blocks: each caller gets the time at which it may send.
 #[derive(Debug)]
 pub struct RateLimit {
     rate: u64,
-    /// The time in which a whole burst comes back.
+    /// The refill time of a whole burst.
     burst: Duration,
     /// When the whole burst is available again.
     full_at: Mutex<Option<Instant>>,
@@ -22,24 +21,24 @@ impl RateLimit {
         RateLimit { rate, burst: time_of(burst, rate), full_at: Mutex::new(None) }
     }
 
-    /// Takes one request. It may be sent from the returned time on.
+    /// Reserves one request, and returns when it may be sent.
     pub fn take(&self, now: Instant) -> Instant {
         self.take_many(now, 1)
     }
 
-    /// Takes so many units at once. They may be used from the returned time on.
+    /// Reserves `units`, and returns when they may be used.
     pub fn take_many(&self, now: Instant, units: u64) -> Instant {
         let after = self.push(now, |full_at| full_at + time_of(units, self.rate));
         now.max(after.checked_sub(self.burst).unwrap_or(now))
     }
 
-    /// From when so many units could be used, if nobody else took any before.
+    /// When `units` would be available. Reserves nothing.
     pub fn when(&self, now: Instant, units: u64) -> Instant {
         let full_at = self.full_at.lock().map_or(now, |at| at.max(now));
         now.max((full_at + time_of(units, self.rate)).checked_sub(self.burst).unwrap_or(now))
     }
 
-    /// The share of the burst that is in use. It is above 1 while takers wait.
+    /// The used fraction of the burst. It is above 1 while callers wait.
     pub fn used(&self, now: Instant) -> f64 {
         let full_at = self.full_at.lock().unwrap_or(now);
         full_at.saturating_duration_since(now).div_duration_f64(self.burst)
@@ -50,8 +49,8 @@ impl RateLimit {
         self.full_at.lock().is_none_or(|at| at <= now)
     }
 
-    /// Counts units that are used now, whatever is left. Later takers wait for them, but because of them never longer
-    /// than a whole burst takes to come back. Otherwise a long time of overuse would lock out all others.
+    /// Charges units that bypassed the limit. They delay later callers by at most one burst's refill time; otherwise a
+    /// long overuse would lock everyone else out.
     pub fn overdraw(&self, now: Instant, units: u64) {
         let most = now + self.burst * 2;
         self.push(now, |full_at| full_at.max(most.min(full_at + time_of(units, self.rate))));
@@ -65,7 +64,6 @@ impl RateLimit {
     }
 }
 
-/// The time in which so many units come back.
 fn time_of(units: u64, rate: u64) -> Duration {
     let nanoseconds = u128::from(units) * 1_000_000_000 / u128::from(rate.max(1));
     Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
@@ -83,7 +81,7 @@ mod tests {
         let times: Vec<Instant> = (0..5).map(|_| budget.take(begin)).collect();
         assert_eq!(times, [at(0), at(0), at(0), at(100), at(200)]);
         assert!((budget.used(at(350)) - 0.5).abs() < 0.01);
-        // Two periods later two requests have come back. Both were given away before.
+        // Two periods later two tokens have been refilled, but both were already reserved.
         assert_eq!(budget.take(at(200)), at(300));
         // After a long rest there is one burst, not more.
         let times: Vec<Instant> = (0..4).map(|_| budget.take(at(60_000))).collect();
@@ -91,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn overuse_delays_later_takers_for_one_burst_at_most() {
+    fn overuse_delays_later_callers_by_at_most_one_burst() {
         let budget = RateLimit::new(10, 20);
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
@@ -99,7 +97,7 @@ mod tests {
         assert_eq!(budget.take_many(begin, 5), at(1_000));
         budget.overdraw(begin, 1_000_000);
         assert_eq!(budget.take_many(begin, 5), at(2_500));
-        // What others were promised is not taken back.
+        // Earlier reservations stay valid.
         budget.take_many(begin, 100);
         budget.overdraw(begin, 1);
         assert_eq!(budget.take_many(begin, 5), at(13_000));

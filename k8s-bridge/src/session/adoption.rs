@@ -40,7 +40,7 @@ const ENTRY_MAX: usize = 200;
 /// How long a new cluster may take to raise its version. The leader polls the members twice a second.
 const VERSION_WAIT: Duration = Duration::from_secs(2);
 
-/// The adoption, as one leader session does it.
+/// Runs adoption during one leader session.
 pub struct Adoption<L> {
     ledger: TermLedger<L>,
     objects: Arc<Objects>,
@@ -49,13 +49,12 @@ pub struct Adoption<L> {
 }
 
 impl<L: Ledger> Adoption<L> {
-    /// An adoption in this mode.
     pub fn new(ledger: TermLedger<L>, objects: Arc<Objects>, feedback: Arc<Feedback>, mode: Mode) -> Adoption<L> {
         Adoption { ledger, objects, feedback, mode }
     }
 
-    /// Starts the adoption unless the controller has started one before. From then on the ledger chooses no address
-    /// before the adoption is complete. Returns whether it is complete already.
+    /// Starts adoption unless it was started before. From then on the ledger allocates no address until adoption is
+    /// complete. Returns whether it is complete already.
     pub async fn begin(&self) -> Result<bool, Ended> {
         if let Some(is_complete) = self.ledger.read(|ledger| ledger.tables().adoption().map(|row| row.complete)) {
             return Ok(is_complete);
@@ -66,7 +65,7 @@ impl<L: Ledger> Adoption<L> {
         }
     }
 
-    /// Adopts everything that the first lists show.
+    /// Adopts everything in the initial lists.
     pub async fn complete(&self, reconciler: &Reconciler<L>, services: &Services<L>) -> Result<(), Deposed> {
         self.feedback.report.enter(Phase::Adopting);
         let is_restored = self.claims().is_restored();
@@ -117,7 +116,7 @@ impl<L: Ledger> Adoption<L> {
         timeout(VERSION_WAIT, settled).await.ok();
     }
 
-    /// A pool's action with the exclusions of its object, which a plain `PutPool` would drop.
+    /// Adds the exclusions of a pool's object to its action, because a plain `PutPool` would drop them.
     fn with_exclusions(&self, action: Action) -> Action {
         let Action::PutPool(put) = &action else { return action };
         let is_known = self.ledger.read(|it| rules::avoids_conflicts(it.tables().clock().rules));
@@ -145,12 +144,12 @@ impl<L: Ledger> Adoption<L> {
         ([used, running, others, external], left_out)
     }
 
-    /// Gives the pools of a restored ledger the ranges that they have now. The reconciler might first wait to bind
-    /// Pods, which an adoption refuses. Nothing is at risk here, because the claims of all Pods follow.
+    /// Updates the pools of a restored ledger to their current ranges. The reconciler might first wait to bind Pods,
+    /// which adoption rejects. Nothing is at risk here, because the claims of all Pods follow.
     async fn update_pools(&self) -> Result<(), Deposed> {
         for kind in [Kind::IpPool, Kind::ExternalIpPool] {
             let mut pools = self.objects.cache.all(kind);
-            // Of two pools that overlap, the older one comes into force.
+            // Of two pools that overlap, the older one takes effect.
             pools.sort_by_key(|(_, live)| live.object.as_ref().ok().and_then(|it| it.metadata().creation_timestamp));
             for (_, live) in pools {
                 let Some(put) = live.asked_pool() else { continue };
@@ -164,7 +163,7 @@ impl<L: Ledger> Adoption<L> {
         Ok(())
     }
 
-    /// Brings the ranges into force in which addresses are claimed. Returns why the adoption has to wait, if it has to.
+    /// Puts the ranges with claimed addresses into effect. Returns why adoption is blocked, if it is.
     async fn make_way(&self, services: &Services<L>) -> Result<Option<String>, Deposed> {
         if self.ledger.read(|it| it.tables().pools().values().all(|row| row.waiting.is_none())) {
             return Ok(None);
@@ -175,7 +174,7 @@ impl<L: Ledger> Adoption<L> {
         };
         let restored = Restored { claims: self.claims() };
         let ([used, running, others, external], _) = self.claimed(services).await;
-        // A Pod does not say which pool gave its address, so the ledger is believed if it knows.
+        // A Pod does not say which pool gave its address, so the ledger's record wins if there is one.
         let items = [used, restored.unrecorded(running), others, external].concat();
         let in_use = self.claims().addresses_of_pods();
         let (actions, outdated) = self.ledger.read(|it| WaitingPools::new(it, self.mode).way(&items, in_use, &gone));
@@ -185,13 +184,13 @@ impl<L: Ledger> Adoption<L> {
             }
         }
         self.revoke(&outdated).await?;
-        // Also where nothing was revoked, this lets the pools come into force: R16.38.
+        // Even if nothing was revoked, this lets the pools take effect: R16.38.
         self.propose(Adopt::Revoke(Vec::new())).await?;
         let items = restored.unrecorded(self.claimed(services).await.0.concat());
         Ok(self.ledger.read(|it| WaitingPools::new(it, self.mode).obstacle(&items)))
     }
 
-    /// The pools of the ledger of which the API server says that they are gone.
+    /// The ledger's pools whose deletion the API server confirms.
     async fn vanished_pools(&self) -> Result<BTreeSet<PoolId>, FailedRequest> {
         let pools: Vec<PoolId> = self.ledger.read(|ledger| {
             let ours = ledger.tables().pools().iter().filter(|(_, row)| row.source == Source::Kubernetes);
@@ -243,7 +242,7 @@ impl<L: Ledger> Adoption<L> {
         Ok(())
     }
 
-    /// Adopts claims into a restored ledger. What is in use is first taken from whoever else holds it there.
+    /// Adopts claims into a restored ledger. Addresses in use are first revoked from any other recorded holder.
     async fn overrule(&self, items: [Vec<AdoptItem>; 4], passed_over: &mut PassedOver) -> Result<(), Deposed> {
         let restored = Restored { claims: self.claims() };
         let [used, running, others, external] = &items;
@@ -286,7 +285,7 @@ impl<L: Ledger> Adoption<L> {
         Ok(())
     }
 
-    /// Declares pools and Nodes, until the ledger knows or refuses each.
+    /// Reconciles pools and Nodes until the ledger has recorded or rejected each.
     async fn declare(&self, reconciler: &Reconciler<L>) -> Result<(), Deposed> {
         for kind in [Kind::IpPool, Kind::ExternalIpPool, Kind::Node] {
             let mut failures = 0;
@@ -306,7 +305,6 @@ impl<L: Ledger> Adoption<L> {
         Ok(())
     }
 
-    /// Whether the ledger knows an object, or refuses it.
     fn is_decided(&self, key: &Key) -> bool {
         let is_known = key.object().is_some_and(|object| self.ledger.read(|ledger| ledger.recorded(&object).is_some()));
         is_known || self.feedback.refusal(key).is_some()
@@ -316,7 +314,7 @@ impl<L: Ledger> Adoption<L> {
         self.act(Action::Adopt(adopt)).await
     }
 
-    /// Proposes until there is an outcome, and reports its conflicts. Returns why it is refused, if it is.
+    /// Proposes until there is an outcome, and reports its conflicts. Returns the rejection, if any.
     async fn act(&self, action: Action) -> Result<Option<String>, Deposed> {
         let (action, mut failures) = (self.with_exclusions(action), 0);
         loop {
@@ -350,7 +348,7 @@ impl<L: Ledger> Adoption<L> {
         self.feedback.recorder.record(Event::new(about, uid, EventReason::AdoptConflict, conflict.to_string()));
     }
 
-    /// Leaves out a claim that has no owner, or that cannot be read.
+    /// Reports a claim that is skipped because it is invalid or has no owner.
     fn pass_over(&self, about: Key, why: String, passed_over: &mut PassedOver) {
         let note = format!("not imported: {why}");
         warn!(object = %about, "{note}");

@@ -24,11 +24,11 @@ use crate::watch::Objects;
 /// The API server forgets an Event after an hour, so the Event is repeated.
 const REPEATED_AFTER: Duration = Duration::from_mins(10);
 
-/// Returns once this Raft cluster holds the Lease, and the Kubernetes API is what the mode needs.
+/// Returns once this Raft cluster holds the Lease and the mode's prerequisites are met.
 ///
-/// Before the controller has adopted the existing allocations, it returns an error at once: somebody is installing the
-/// controller and can act. After that, others depend on the ledger, so it waits until the cause is gone. Another Raft
-/// cluster is waited for in any case.
+/// Before adoption has completed, it fails at once: an operator is installing the controller and can act. After that,
+/// workloads depend on the ledger, so it waits until the cause is gone. It always waits for a Lease that another Raft
+/// cluster holds.
 pub async fn until_fit<L: Ledger>(
     ledger: &L,
     client: &Client,
@@ -56,7 +56,7 @@ pub async fn until_fit<L: Ledger>(
     Ok(())
 }
 
-/// Returns once the Kubernetes API is no longer what the mode needs. It checks once in each `period`.
+/// Returns once a prerequisite is no longer met. It checks once per `period`.
 pub async fn until_unfit(client: &Client, mode: Mode, period: Duration, report: &Report) -> Unfit {
     loop {
         sleep(period).await;
@@ -81,7 +81,7 @@ async fn check<L: Ledger>(
     }
 }
 
-/// Takes the Lease. Asks until the API server answers.
+/// Retries until the API server responds.
 async fn take(lease: &GroupLease, report: &Report) -> Result<(), Unfit> {
     let mut failures = 0;
     loop {
@@ -97,11 +97,11 @@ async fn take(lease: &GroupLease, report: &Report) -> Result<(), Unfit> {
     }
 }
 
-/// Warns people in the log and by Events about the Namespace of the replicas. The definition concerned may be missing.
+/// Reports an unmet prerequisite in the log and as an Event on the replicas' Namespace, since the CRDs may be missing.
 struct Warning {
     recorder: Recorder,
     namespace: String,
-    /// What was warned of last, and when.
+    /// The cause and the time of the last warning.
     last: Option<(Discriminant<Unfit>, Instant)>,
     /// Writes the Events. Dropping the set ends the task in it.
     _writer: JoinSet<()>,

@@ -22,20 +22,18 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Cache;
 
-/// The claims of all objects that were listed.
+/// Collects the claims of all listed objects.
 pub struct Claims<'a, L> {
-    /// The ledger. It knows the pools already.
+    /// The ledger must already have the pools.
     pub ledger: &'a TermLedger<L>,
-    /// The objects.
     pub cache: &'a Cache,
-    /// The mode that the controller adopts in.
     pub mode: Mode,
 }
 
 /// The entries of all IPPools.
 #[derive(Default)]
 pub struct PoolClaims {
-    /// Entries of addresses that their Pods run with, by the Pods' own status.
+    /// Entries whose address is in their Pod's own status.
     pub used: Vec<AdoptItem>,
     /// All other entries, those of Pods first.
     pub others: Vec<AdoptItem>,
@@ -57,7 +55,6 @@ enum EntryError {
 }
 
 impl<L: Ledger> Claims<'_, L> {
-    /// Whether the ledger was restored.
     pub fn is_restored(&self) -> bool {
         self.ledger.read(|ledger| ledger.tables().adoption().is_some_and(|row| row.restored))
     }
@@ -96,10 +93,10 @@ impl<L: Ledger> Claims<'_, L> {
         claims
     }
 
-    /// The claims of Pods that run with an address of an IPPool, unless one of these `entries` says the same.
+    /// The claims of running Pods with an address of an IPPool, except those already in `entries`.
     ///
-    /// An entry may have been dropped, name another owner, or be of a pool that is not in effect. The address must not
-    /// be given to anybody else all the same.
+    /// An entry may have been dropped, name another owner, or belong to a pool that is not in effect. The address must
+    /// still not be allocated to another owner.
     pub fn of_running_pods<'b>(&self, entries: impl Iterator<Item = &'b AdoptItem>) -> Vec<AdoptItem> {
         let claimed: BTreeSet<_> = entries.filter_map(pod_of).collect();
         let mut items = Vec::new();
@@ -123,12 +120,12 @@ impl<L: Ledger> Claims<'_, L> {
         items
     }
 
-    /// The addresses that Pods run with, whether a pool gives them or not.
+    /// The IPs of all running Pods, whether or not they are in a pool.
     pub fn addresses_of_pods(&self) -> BTreeSet<IpAddr> {
         self.cache.all(Kind::Pod).into_iter().flat_map(|(_, live)| addresses_in_use(&live)).collect()
     }
 
-    /// Whether a grant is of a Pod that has ended, or of an ordinal that has no Pod and is not wanted of this pool.
+    /// Whether a grant belongs to a terminated Pod, or to an ordinal that has no Pod and no longer requests this pool.
     pub fn is_abandoned(&self, grant: &GrantRow) -> bool {
         match &grant.holder {
             Holder::Pod { pod, source: Source::Kubernetes } => {
@@ -143,7 +140,7 @@ impl<L: Ledger> Claims<'_, L> {
         }
     }
 
-    /// The ordinal of a Pod, if the Pod draws from this pool.
+    /// The ordinal of a Pod, if the Pod uses this pool.
     fn ordinal_of(&self, pod: &Key, pool: &PoolId) -> Option<AdoptedBy> {
         let (pod, pools) = self.running(&by_name(&pod.namespace, &pod.name))?;
         let (id, ordinal) = pod.ordinal.clone().filter(|_| pools.contains(&pool.name))?;
@@ -159,7 +156,7 @@ impl<L: Ledger> Claims<'_, L> {
         items.into_iter().map(|(_, item)| item).collect()
     }
 
-    /// The address and the owner of an entry. The error says why it has no owner that exists.
+    /// Parses an entry into its address and owner. Fails if the owner does not exist.
     fn read(&self, item: &Value) -> Result<(IpAddr, AdoptedBy), EntryError> {
         let ListedAddress { address, owner } = ListedAddress::read(item).map_err(EntryError::Malformed)?;
         let pod = owner.pod.as_ref().and_then(|pod| self.running(pod));
@@ -209,7 +206,7 @@ impl<L: Ledger> Claims<'_, L> {
         Some((owner, pools))
     }
 
-    /// Whether an owner is an ordinal that is wanted of this pool, or one whose Pod runs.
+    /// Whether an owner is an ordinal that requests this pool, or whose Pod runs.
     fn is_wanted(&self, pool: &Name, by: &AdoptedBy) -> bool {
         let AdoptedBy::Ordinal { id, ordinal, pod, .. } = by else { return false };
         pod.is_some() || self.wants(id, *ordinal, pool)
@@ -237,7 +234,7 @@ impl<L: Ledger> Claims<'_, L> {
         self.cache.get(&pod).is_some_and(|live| addresses_in_use(&live).contains(&address))
     }
 
-    /// The IPPool whose ranges in effect have an address. In a restored ledger it may also be one that waits for it.
+    /// The IPPool whose ranges in effect contain an address. In a restored ledger, pending ranges count too.
     fn pool_of(&self, address: IpAddr) -> Option<PoolId> {
         let is_restored = self.is_restored();
         self.ledger.read(|ledger| {
@@ -255,12 +252,11 @@ fn by_name(namespace: &Name, name: &Name) -> ListedPod {
     ListedPod { name: name.clone(), namespace: namespace.clone(), container_id: None, if_name: None }
 }
 
-/// Whether one of these ranges has an address.
 pub(super) fn has(ranges: &[Range], address: IpAddr) -> bool {
     ranges.iter().any(|range| range.contains(address))
 }
 
-/// The address of a claim, with its pool. Those of an Egress are the ones that it has of pools and that Nodes host.
+/// The addresses of a claim, with their pools. For an Egress, only pool addresses that a Node hosts.
 pub(super) fn addresses(item: &AdoptItem) -> Vec<(PoolId, IpAddr)> {
     match item {
         AdoptItem::Address { pool, address, .. } => vec![(pool.clone(), *address)],
@@ -301,7 +297,7 @@ pub(super) fn pod_of(item: &AdoptItem) -> Option<(&PoolId, IpAddr, Key)> {
     Some((pool, *address, pod))
 }
 
-/// The claim of an Egress, and its place among the others.
+/// The claim of an Egress, with its sort key.
 fn of_egress(key: Key, live: &Live) -> Option<(impl Ord + use<>, AdoptItem)> {
     let Ok(Object::Egress(egress)) = &live.object else { return None };
     let created = egress.metadata.creation_timestamp;
@@ -316,7 +312,7 @@ fn of_egress(key: Key, live: &Live) -> Option<(impl Ord + use<>, AdoptItem)> {
     Some((order, AdoptItem::Egress { put, chosen, placed }))
 }
 
-/// The Nodes on which a status says that addresses are.
+/// The egress IPs in a status, each with its Node.
 fn placed(status: &Value) -> Vec<(IpAddr, Name)> {
     let pair = |value: &Value, ip: &str, node: &str| {
         let node = value.get(node)?.as_str().filter(|node| !node.is_empty())?;

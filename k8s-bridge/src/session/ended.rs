@@ -7,7 +7,7 @@ use crate::ledger::term_ledger::Deposed;
 pub enum Ended {
     /// This replica no longer leads.
     Deposed,
-    /// The Kubernetes API is not what the mode needs.
+    /// A prerequisite of the mode is not met.
     Unfit(Unfit),
     /// A task of the bridge ended by itself, which is a bug. Another session begins in the same term.
     Failed,

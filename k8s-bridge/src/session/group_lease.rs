@@ -31,15 +31,15 @@ use crate::events::micro_time;
 
 pub use holdfast_k8s_preflight::group_lease::{DURATION, Holder, NAME, NAMESPACE, serving};
 
-/// The time between two renewals, and between two looks at another Raft cluster's Lease.
+/// The interval between renewals, and between checks of another Raft cluster's Lease.
 pub const RENEWAL: Duration = Duration::from_secs(5);
 /// How long after a renewal the holder may still send writes.
 const WRITES: Duration = DURATION.saturating_sub(PATIENCE);
 /// How long a write waits for the next renewal before it fails.
 const WRITE_PATIENCE: Duration = Duration::from_secs(3);
-/// The pause after a renewal that failed.
+/// The delay after a failed renewal.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often in a row a renewal is tried if somebody else is faster each time.
+/// The most consecutive conflicts after which a renewal is retried.
 const CONFLICTS_MAX: u32 = 5;
 
 /// The Lease as the leader of one Raft cluster sees it, during one leader session.
@@ -47,16 +47,16 @@ pub struct GroupLease {
     leases: Api<Lease>,
     /// The id of this Raft cluster.
     cluster: String,
-    /// This replica, for people.
+    /// A human-readable name of this replica.
     replica: String,
     /// The version of another Raft cluster's Lease, and since when it has not changed.
     other: Mutex<Option<(String, Instant)>>,
-    /// Until when writes may be sent. `None` while this Raft cluster does not hold the Lease.
+    /// The deadline for sending writes. `None` while this Raft cluster does not hold the Lease.
     writes_until: watch::Sender<Option<Instant>>,
 }
 
 impl GroupLease {
-    /// The Lease, not taken yet.
+    /// Creates a handle. It does not acquire the Lease.
     pub fn new(client: &Client, cluster: &str) -> GroupLease {
         let host = hostname::get().ok().and_then(|name| name.into_string().ok()).filter(|name| !name.is_empty());
         let host = host.unwrap_or_else(|| "unknown host".to_owned());
@@ -69,7 +69,7 @@ impl GroupLease {
         }
     }
 
-    /// Takes the Lease unless this Raft cluster has it. Returns the Raft cluster that has it otherwise.
+    /// Acquires the Lease unless it is already held. The inner error is the other Raft cluster that holds it.
     pub async fn take(&self) -> Result<Result<(), Holder>, String> {
         if self.writes_until.borrow().is_some() {
             Ok(Ok(()))
@@ -78,9 +78,9 @@ impl GroupLease {
         }
     }
 
-    /// Renews the Lease from the moment when it is taken. Returns once another Raft cluster has taken it.
+    /// Renews the Lease once it is acquired, and returns when another Raft cluster takes it.
     ///
-    /// While the API server does not answer, this goes on, and only writes wait.
+    /// While the API server is unreachable, this keeps retrying, and only writes are blocked.
     pub async fn keep(&self, report: &Report) -> Holder {
         drop(self.writes_until.subscribe().wait_for(Option::is_some).await);
         let mut wait = RENEWAL;
@@ -97,7 +97,7 @@ impl GroupLease {
         }
     }
 
-    /// Gives the Lease up, so that another Raft cluster need not wait. If that fails, the other Raft cluster waits.
+    /// Releases the Lease, so that another Raft cluster need not wait for its expiry. Failures are ignored.
     pub async fn release(&self) {
         self.writes_until.send_replace(None);
         let released = async {
@@ -128,7 +128,7 @@ impl GroupLease {
         Client::new(service, client.default_namespace())
     }
 
-    /// Waits until a write may be sent, for a short time.
+    /// Waits briefly for a valid Lease.
     async fn may_write(&self) -> Result<(), kube::Error> {
         let mut until = self.writes_until.subscribe();
         let is_renewed = until.wait_for(|until| until.is_some_and(|until| Instant::now() < until));
@@ -142,7 +142,7 @@ impl GroupLease {
     async fn renew(&self) -> Result<Result<(), Holder>, kube::Error> {
         let mut conflicts = 0;
         loop {
-            // Whoever waits for the end of this renewal begins to count later.
+            // Taken before the request, so that a candidate's expiry timer starts later than ours.
             let asked = Instant::now();
             let found = or_absent::<Lease, _>(self.leases.get(NAME).await, &(), NAME)?.unwrap_or_default();
             let holder = Holder::of(&found);
@@ -169,7 +169,7 @@ impl GroupLease {
         }
     }
 
-    /// Whether another Raft cluster's Lease has been the same for its whole duration.
+    /// Whether another Raft cluster's Lease has been unchanged for its whole duration.
     fn is_over(&self, lease: &Lease) -> bool {
         let version = lease.resource_version().unwrap_or_default();
         let mut other = self.other.lock();
@@ -182,7 +182,6 @@ impl GroupLease {
         }
     }
 
-    /// The Lease as this Raft cluster's from now on.
     fn renewed(&self, mut lease: Lease, is_ours: bool) -> Lease {
         let now = micro_time(Timestamp::now());
         let former = lease.spec.take().unwrap_or_default();
@@ -226,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_group_that_is_gone_is_replaced_after_its_duration() {
+    async fn an_expired_lease_is_taken_over() {
         let server = fake_api::Api::new();
         let (first, second) = (lease(&server, "first"), lease(&server, "second"));
         assert_eq!(holder(&first).await, None);
@@ -246,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn another_leader_of_the_group_goes_on_at_once() {
+    async fn a_new_leader_of_the_same_cluster_keeps_the_lease() {
         let server = fake_api::Api::new();
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/{NAME}");
         let (former, next) = (lease(&server, "one"), lease(&server, "one"));
@@ -260,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_group_that_renews_the_lease_writes() {
+    async fn only_a_cluster_that_renews_the_lease_writes() {
         let server = fake_api::Api::new();
         let lease = lease(&server, "one");
         let objects = Api::<Lease>::namespaced(lease.guard(&server.client()), "default");
@@ -286,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_group_serves_only_if_it_renews_the_lease() {
+    async fn a_cluster_counts_as_serving_only_if_it_renews_the_lease() {
         let server = fake_api::Api::new();
         assert_eq!(serving(&server.client(), |_| ()).await, Ok(None));
         let lease = lease(&server, "one");

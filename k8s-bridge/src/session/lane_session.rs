@@ -15,24 +15,20 @@ use crate::ledger::Ledger;
 use crate::mirror::{Context, Strategy, Writers};
 use crate::reconcile::Reconciler;
 
-/// The first list of a kind.
+/// The progress of a kind's initial list.
 #[derive(Clone)]
 pub struct FirstList {
-    /// The kind.
     pub kind: Kind,
-    /// Whether the list is complete.
     pub is_complete: watch::Receiver<bool>,
 }
 
-/// What a lane needs. It shares all of it with the other lanes, except its own parts of the queues.
+/// The inputs of one lane. Lanes share everything except their queues.
 pub struct LaneSession<L> {
-    /// The lane.
     pub lane: Lane,
-    /// The first lists of its kinds.
+    /// The initial lists of its kinds.
     pub lists: Vec<FirstList>,
-    /// Brings the ledger what objects ask for.
     pub reconciler: Arc<Reconciler<L>>,
-    /// What all writers share, such as the budgets.
+    /// The state that all writers share, such as the rate limits.
     pub context: Arc<Context>,
 }
 
@@ -58,7 +54,7 @@ impl<L: Ledger> LaneSession<L> {
         tokio::select! {
             () = reconciler.run(lane) => Ended::Deposed,
             ended = writing.join_next() => match ended {
-                // Whoever runs the lane reports why.
+                // The caller reports the panic.
                 Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
                 _ => Ended::Failed,
             },

@@ -32,15 +32,11 @@ use crate::reconcile::{Readiness, Reconciler, Services};
 use crate::watch::pods::PodView;
 use crate::watch::{Informer, Objects, WatchEvent, WorkQueues};
 
-/// What the parts of the bridge share during one term. Each part gets only what it uses.
+/// The state that the bridge's tasks share during one term. Each task gets only the parts that it uses.
 pub struct LeaderSession<L> {
-    /// The ledger. What is proposed to it counts in this term alone.
     ledger: TermLedger<L>,
-    /// The objects of the Kubernetes API.
     objects: Arc<Objects>,
-    /// The keys of objects that need work.
     queues: Arc<WorkQueues>,
-    /// Reports to users.
     feedback: Arc<Feedback>,
 }
 
@@ -64,8 +60,8 @@ impl<L: Ledger> LeaderSession<L> {
             queues: Arc::default(),
             feedback: Arc::new(Feedback::new(recorder, report.clone())),
         };
-        // The adoption begins before anything is listed. From then on the ledger gives nobody an address that the
-        // Kubernetes API says is another's.
+        // Adoption begins before anything is listed. From then on the ledger allocates no address that a Kubernetes
+        // object already claims.
         let adoption = session.adoption(options.mode);
         let is_adopted = match adoption.begin().await {
             Ok(is_complete) => is_complete,
@@ -118,7 +114,7 @@ impl<L: Ledger> LeaderSession<L> {
         Ended::Failed
     }
 
-    /// Starts what asks the API server for proofs. It works beside the lanes, so that none of them waits for answers.
+    /// Spawns the Pod and deletion checks. They run beside the lanes, so that no lane blocks on the API server.
     fn prove(tasks: &mut JoinSet<()>, reconciler: &Arc<Reconciler<L>>) {
         let pods = reconciler.clone();
         tasks.spawn(async move { pods.run_pod_checks().await });
@@ -128,7 +124,7 @@ impl<L: Ledger> LeaderSession<L> {
         }
     }
 
-    /// The lanes whose kinds are followed.
+    /// The lanes that have a watched kind.
     fn lanes(&self, lists: &[FirstList], reconciler: &Arc<Reconciler<L>>, options: &Options) -> Vec<LaneSession<L>> {
         let (objects, queues, feedback) = (self.objects.clone(), self.queues.clone(), self.feedback.clone());
         let context = Arc::new(Context::new(objects, queues, feedback, options.status_rate, options.pace_tenants));
@@ -155,7 +151,7 @@ impl<L: Ledger> LeaderSession<L> {
         Feed::new(self.ledger.clone(), self.objects.clone(), self.queues.clone(), self.feedback.clone())
     }
 
-    /// Shows reservations once the StatefulSets are listed. Pods and Egresses wait for none of them.
+    /// Writes Reservations once the StatefulSets are listed. No Pod or Egress waits for them.
     fn show_reservations(&self, lists: &[FirstList]) -> impl Future<Output = ()> + use<L> {
         let (ledger, objects) = (self.ledger.clone(), self.objects.clone());
         let reservations = Reservations::new(ledger, objects, self.queues.clone(), self.feedback.clone());
@@ -176,7 +172,7 @@ impl<L: Ledger> LeaderSession<L> {
         Services::new(self.ledger.clone(), self.objects.client.clone(), self.feedback.report.clone())
     }
 
-    /// Reminds people of what waits, once everything has been listed.
+    /// Repeats Warning Events, once all kinds are listed.
     fn remind(&self, lists: &[FirstList], period: Duration) -> impl Future<Output = ()> + use<L> {
         let reminders = Reminders::new(self.ledger.clone(), self.objects.clone(), self.feedback.clone());
         let lists = lists.to_vec();
@@ -187,8 +183,7 @@ impl<L: Ledger> LeaderSession<L> {
         }
     }
 
-    /// Starts what the Egress gateway needs. Returns what the mirror reads, and the sink for the informers' watch
-    /// events.
+    /// Spawns the Egress gateway's tasks. Returns their findings for the mirror, and the sink for watch events.
     fn serve_gateway(
         &self,
         tasks: &mut JoinSet<()>,
@@ -205,7 +200,7 @@ impl<L: Ledger> LeaderSession<L> {
         (findings, sender)
     }
 
-    /// Follows the kinds that the mode needs.
+    /// Spawns an informer for each kind that the mode needs.
     fn follow_objects(
         &self,
         tasks: &mut JoinSet<()>,
@@ -224,7 +219,7 @@ impl<L: Ledger> LeaderSession<L> {
             follow::<Pods>(&informer, tasks),
             follow::<StatefulSets>(&informer, tasks),
         ];
-        // In mode `antrea` the agents place Egress addresses by themselves, and follow no other decision.
+        // In mode `antrea`, Antrea's agents assign egress IPs themselves.
         if mode == Mode::Standalone {
             listed.extend([
                 follow::<ExternalIpPools>(&informer, tasks),
@@ -233,7 +228,7 @@ impl<L: Ledger> LeaderSession<L> {
             ]);
             let ledger = self.ledger.clone();
             tasks.spawn(async move {
-                // Without networks in the cache, objects ask for nothing that cluster version 1 lacks.
+                // Without networks in the cache, no action needs more than cluster version 1.
                 let mut revision = ledger.revision();
                 while !ledger.read(|it| rules::reserves_by_network(it.tables().clock().rules)) {
                     if revision.changed().await.is_err() {

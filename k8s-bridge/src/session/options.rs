@@ -11,20 +11,20 @@ use crate::gateway::GatewayView;
 /// Options of the bridge.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Whether Holdfast alone decides about the objects, or works beside Antrea.
+    /// Whether Holdfast manages the objects alone, or runs alongside Antrea.
     pub mode: Mode,
-    /// How long a Node may be without Ready before it counts as gone.
+    /// How long a Node may be `NotReady` before the ledger treats it as not ready.
     pub node_grace: Duration,
-    /// How long a Node that returns must have been Ready before it counts as there.
+    /// How long a returning Node must be `Ready` before the ledger treats it as ready.
     pub node_stable: Duration,
-    /// How many bytes of status are written in a second, of all objects together. Within [`Options::STATUS_RATES`].
+    /// The rate limit on all status writes together, in bytes per second. Within [`Options::STATUS_RATES`].
     pub status_rate: u64,
-    /// Whether each Namespace has a budget for the writes that its Pods wait for. Otherwise these are never held back.
+    /// Whether the writes that Pods wait for are rate-limited per Namespace. Otherwise they are never delayed.
     pub pace_tenants: bool,
-    /// How often the leader checks that the Kubernetes API still fits the mode, and looks for Warnings to repeat.
-    /// Within [`Options::RECHECK_PERIODS`].
+    /// How often the leader rechecks the mode's prerequisites, and scans for Warnings to repeat. Within
+    /// [`Options::RECHECK_PERIODS`].
     pub recheck_period: Duration,
-    /// The view of the Egress gateway, if agents realise Egresses. That needs mode `standalone`.
+    /// The Egress gateway's view, if agents host egress IPs. That needs mode `standalone`.
     pub gateway: Option<Arc<GatewayView>>,
 }
 

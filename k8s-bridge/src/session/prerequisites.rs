@@ -13,37 +13,37 @@ use tracing::warn;
 use super::group_lease::{self, Holder};
 use crate::diagnostics::report::Report;
 
-/// Why the bridge cannot work with this Kubernetes API.
+/// An unmet prerequisite of the mode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// A definition is missing.
+    /// A CRD is missing.
     #[error("mode {mode}: CustomResourceDefinition {name} is not installed: {todo}")]
     Missing {
-        /// The mode asked for.
+        /// The requested mode.
         mode: Mode,
-        /// The definition's name.
+        /// The CRD's name.
         name: String,
-        /// What to do.
+        /// The remedy.
         todo: &'static str,
     },
-    /// A definition is not Holdfast's.
+    /// A CRD is not Holdfast's.
     #[error(
         "mode standalone: CustomResourceDefinition {name} is not Holdfast's (it lacks the label {label}); apply \
          deploy/crds, or run alongside Antrea with --kubernetes=antrea"
     )]
     NotOurs {
-        /// The definition's name.
+        /// The CRD's name.
         name: String,
         /// The label, with its value.
         label: String,
     },
-    /// A definition is Holdfast's.
+    /// A CRD is Holdfast's.
     #[error(
         "mode antrea: CustomResourceDefinition {name} is Holdfast's (it has the label {label}); run with \
          --kubernetes=standalone, or install Antrea's CRDs"
     )]
     Ours {
-        /// The definition's name.
+        /// The CRD's name.
         name: String,
         /// The label, with its value.
         label: String,
@@ -54,9 +54,9 @@ pub enum Unfit {
          switch, start a new Raft cluster with empty data directories"
     )]
     OtherMode {
-        /// The mode in which it began.
+        /// The mode at initialization.
         recorded: Mode,
-        /// The mode asked for.
+        /// The requested mode.
         asked: Mode,
     },
     /// The controller cannot be initialized in this mode.
@@ -65,7 +65,7 @@ pub enum Unfit {
         /// The ledger's reason.
         why: String,
     },
-    /// Antrea's controller is at work, and may write pools and Egresses.
+    /// antrea-controller is running, and may write pools and Egresses.
     #[error(
         "mode standalone: antrea-controller is running (last heartbeat at {heartbeat}), and {why}: two controllers \
          would write the same objects; see `holdfast preflight --kubernetes`, or run with --kubernetes=antrea"
@@ -76,7 +76,7 @@ pub enum Unfit {
         /// Why it may write them.
         why: String,
     },
-    /// Another Raft cluster watches this Kubernetes API.
+    /// Another Raft cluster manages this Kubernetes cluster.
     #[error(
         "{holder} already manages this Kubernetes cluster: two installations would allocate the same addresses; stop \
          one of them. This one takes over once the Lease {}/{} has not been renewed for {} s",
@@ -88,7 +88,7 @@ pub enum Unfit {
     },
 }
 
-/// Checks whether the Kubernetes API is what the mode needs. Asks until it answers.
+/// Checks the mode's prerequisites. Retries until the API server responds.
 pub async fn check(client: &Client, mode: Mode, report: &Report) -> Result<(), Unfit> {
     let mut failures = 0;
     loop {
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_definition_is_missing_only_if_the_api_server_says_so() {
+    async fn a_crd_is_missing_only_if_the_api_server_says_so() {
         let server = fake_api::Api::new();
         server.hide("customresourcedefinitions", "404 page not found");
         assert!(check_once(&server.client(), Mode::Standalone).await.is_err());

@@ -14,13 +14,12 @@ use crate::ledger::Ledger;
 
 /// A restored ledger, and the objects that were listed.
 pub struct Restored<'a, L> {
-    /// What reads both.
     pub claims: Claims<'a, L>,
 }
 
 impl<L: Ledger> Restored<'_, L> {
-    /// What the ledger has to give up for the claims: R16.38. `certain` are those of addresses that are seen in use,
-    /// and `others` the other entries of pools. Between two equally certain users of an address the ledger decides.
+    /// The grants that the ledger must revoke for the claims: R16.38. `certain` are claims of addresses that are seen
+    /// in use, and `others` the other entries of pools. Between two equally certain claims, the recorded holder wins.
     pub fn to_revoke<'b>(&self, certain: Vec<&'b AdoptItem>, others: &'b [AdoptItem]) -> Vec<(IpAddr, Holder)> {
         // The status of a Pod shows neither its further interfaces nor an address that it has just got.
         let likely = others.iter().filter(|item| names_a_pod(item)).collect();
@@ -46,7 +45,7 @@ impl<L: Ledger> Restored<'_, L> {
         revoked
     }
 
-    /// Whether the ledger has the address of a claim for a holder that is gone, with which it would soon be freed.
+    /// Whether the claimed address is recorded for a holder that is gone, and so would soon be freed.
     fn inherits(&self, item: &AdoptItem) -> bool {
         let AdoptItem::Address { pool, address, .. } = item else { return false };
         self.grant(*address).is_some_and(|grant| grant.pool == *pool && self.claims.is_abandoned(&grant))
@@ -70,7 +69,7 @@ impl<L: Ledger> Restored<'_, L> {
         self.claims.ledger.read(|ledger| ledger.tables().grants().get(&address))
     }
 
-    /// The claims that may be news to the ledger.
+    /// The claims that the ledger may not have recorded.
     pub fn unrecorded(&self, mut items: Vec<AdoptItem>) -> Vec<AdoptItem> {
         items.retain_mut(|item| {
             let agrees = addresses(item).into_iter().all(|(_, address)| self.agrees(item, address));
@@ -85,7 +84,7 @@ impl<L: Ledger> Restored<'_, L> {
         items
     }
 
-    /// Whether the ledger has an address for whom a claim says.
+    /// Whether the ledger records the address for the claim's owner.
     fn agrees(&self, item: &AdoptItem, address: IpAddr) -> bool {
         let held = self.grant(address).map(|row| row.holder);
         let is_for = |pod: &Key| pod_of(item).is_some_and(|(.., claimed)| claimed == *pod);

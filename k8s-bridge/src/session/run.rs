@@ -19,11 +19,11 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::pods::PodView;
 
-/// The pause before another session in the same term.
+/// The delay before another session in the same term.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs the bridge of this replica whenever it leads. Returns only if the Kubernetes API is not what the mode needs,
-/// and the controller has never adopted the existing allocations.
+/// Runs the bridge whenever this replica leads. Returns only if a prerequisite of the mode is not met and the
+/// controller has never adopted the existing allocations.
 pub async fn run<L: Ledger>(
     ledger: L,
     client: Client,

@@ -55,7 +55,7 @@ impl Drop for Bridge {
     }
 }
 
-/// An API server with the three definitions. The last one has this value of the label.
+/// An API server with the three CRDs. The last one has this value of the label.
 fn api(label: &Value) -> Api {
     let api = Api::new();
     for name in crds::NAMES {
@@ -94,7 +94,7 @@ fn is_unfit(phase: &Phase) -> bool {
 }
 
 #[tokio::test]
-async fn a_group_that_has_not_adopted_ends_with_the_reason() {
+async fn before_adoption_an_unmet_prerequisite_is_fatal() {
     let begun = InMemory::new();
     begun.apply(vec![Action::Adopt(Adopt::Begin { mode: Mode::Standalone })]);
     for ledger in [InMemory::new(), begun] {
@@ -105,13 +105,13 @@ async fn a_group_that_has_not_adopted_ends_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_group_that_has_adopted_waits_until_the_cause_is_gone() {
+async fn after_adoption_an_unmet_prerequisite_is_waited_for() {
     let bridge = Bridge::start(adopted(Mode::Standalone), api(&json!("another")));
     let mut made = bridge.api.made();
     let Phase::Unfit { since, why } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
     assert!(why.contains(crds::NAMES[2]), "{why}");
     timeout(PATIENCE, made.wait_for(|made| has_event(made, "Unfit"))).await.expect("an Event").expect("a server");
-    // It goes on checking, and asks for nothing else. What it says stays.
+    // It keeps checking, makes no other request, and its report stays the same.
     let checks = |made: &[Made]| made.iter().filter(|made| made.path.ends_with(crds::NAMES[2])).count();
     timeout(PATIENCE, made.wait_for(|made| checks(made) >= 3)).await.expect("checks").expect("a server");
     assert_eq!(bridge.report.state().phase, Phase::Unfit { since, why });
@@ -128,7 +128,7 @@ async fn a_group_that_has_adopted_waits_until_the_cause_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_ends_when_the_api_becomes_unfit_and_another_begins_when_it_fits() {
+async fn a_session_ends_when_a_prerequisite_fails_and_restarts_when_it_is_met() {
     let bridge = Bridge::start(adopted(Mode::Standalone), api(&json!(crds::STANDALONE)));
     bridge.phase(|phase| *phase == Phase::Listing).await;
     define(&bridge.api, crds::NAMES[2], &json!("another"));
@@ -141,7 +141,7 @@ async fn a_session_ends_when_the_api_becomes_unfit_and_another_begins_when_it_fi
 }
 
 #[tokio::test]
-async fn a_group_that_adopted_in_another_mode_serves_on() {
+async fn a_cluster_that_adopted_in_another_mode_keeps_serving() {
     let bridge = Bridge::start(adopted(Mode::Antrea), api(&json!(crds::STANDALONE)));
     let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else { panic!("it is unfit") };
     assert!(why.contains("in mode antrea"), "{why}");
@@ -149,7 +149,7 @@ async fn a_group_that_adopted_in_another_mode_serves_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_waits_for_another_one_even_if_it_is_new() {
+async fn even_a_new_cluster_waits_for_another_clusters_lease() {
     let api = api(&json!(crds::STANDALONE));
     let other = GroupLease::new(&api.client(), "first");
     assert_eq!(other.take().await, Ok(Ok(())));

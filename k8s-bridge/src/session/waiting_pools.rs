@@ -20,15 +20,14 @@ pub struct WaitingPools<'a> {
 }
 
 impl<'a> WaitingPools<'a> {
-    /// The pools of a ledger that lives in this mode.
     pub fn new(ledger: &'a Ledger, mode: Mode) -> WaitingPools<'a> {
         let pools = ledger.tables().pools().iter();
         let wanted = pools.filter_map(|(id, row)| Some((id.clone(), pool_spec::usable_in(mode, &row.wanted).ok()?)));
         WaitingPools { ledger, wanted: wanted.collect() }
     }
 
-    /// What lets the claimed ranges come into force: changes of pools, and the grants to revoke after them. `in_use`
-    /// are the addresses of all Pods, and `gone` the pools that no longer exist.
+    /// The pool updates that put the claimed ranges into effect, and the grants to revoke after them. `in_use` has the
+    /// addresses of all Pods, and `gone` the deleted pools.
     pub fn way(
         &self,
         items: &[AdoptItem],
@@ -55,7 +54,7 @@ impl<'a> WaitingPools<'a> {
         let mut outdated = Vec::new();
         for (address, grant) in tables.grants().iter().filter(|(_, grant)| involved.contains(&grant.pool)) {
             let is_leaving = gone.contains(&grant.pool) || !has(self.wanted(&grant.pool), address);
-            // What is in use in a needed range is adopted again, by the pool that has the range then.
+            // An address in use in a needed range is adopted again, by the pool that then has the range.
             if is_leaving && (!in_use.contains(&address) || has(&needed, address)) {
                 outdated.push((address, grant.holder));
             }
@@ -63,7 +62,7 @@ impl<'a> WaitingPools<'a> {
         (actions, outdated)
     }
 
-    /// Why these claims cannot be adopted yet. An address that another pool gives, and goes on giving, is no reason.
+    /// Why these claims cannot be adopted yet. An address that stays in another pool's ranges does not block adoption.
     pub fn obstacle(&self, items: &[AdoptItem]) -> Option<String> {
         let pools = self.ledger.tables().pools();
         let stays = |address| pools.iter().any(|(id, row)| has(&row.ranges, address) && has(self.wanted(id), address));
@@ -75,7 +74,7 @@ impl<'a> WaitingPools<'a> {
         ))
     }
 
-    /// The claimed addresses that their pools want and do not give yet.
+    /// The claimed addresses in pending ranges.
     fn awaited(&self, items: &[AdoptItem]) -> Vec<(PoolId, IpAddr)> {
         let pools = self.ledger.tables().pools();
         let is_awaited = |(pool, address): &(PoolId, IpAddr)| {
@@ -84,7 +83,7 @@ impl<'a> WaitingPools<'a> {
         items.iter().flat_map(addresses).filter(is_awaited).collect()
     }
 
-    /// These pools, those that have ranges which they want, and so on: R3.4.
+    /// Adds, transitively, the pools whose ranges overlap the ranges that these pools request: R3.4.
     fn with_those_in_the_way(&self, mut pools: BTreeSet<PoolId>) -> BTreeSet<PoolId> {
         let tables = self.ledger.tables();
         let mut unvisited: Vec<PoolId> = pools.iter().cloned().collect();

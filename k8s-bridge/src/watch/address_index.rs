@@ -1,4 +1,4 @@
-//! Indexes the Pods by the addresses that they show.
+//! Indexes Pods by their reported IPs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ const PER_POD_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct AddressIndex {
     pods: BTreeSet<(IpAddr, Key)>,
-    /// The addresses that several Pods show.
+    /// The IPs that several Pods report.
     shared: BTreeSet<IpAddr>,
 }
 
@@ -39,7 +39,7 @@ impl AddressIndex {
     }
 }
 
-/// A Pod goes on showing the addresses of a sandbox that has ended.
+/// A Pod keeps reporting the IPs of a sandbox that has ended, so those are excluded.
 fn list_used(live: Option<&Live>) -> BTreeSet<IpAddr> {
     match live.map(|it| &it.object) {
         Some(Ok(Object::Pod(pod))) if !translate::pod_is_gone(pod) && !pod.status.needs_sandbox => {

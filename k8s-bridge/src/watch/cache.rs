@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::address_index::AddressIndex;
 
-/// What the informers have seen, of all kinds that are watched.
+/// The objects of all watched kinds.
 #[derive(Debug, Default)]
 pub struct Cache {
     seen: RwLock<Seen>,
@@ -24,26 +24,25 @@ pub struct Cache {
 #[derive(Debug, Default)]
 struct Seen {
     live: BTreeMap<Key, Arc<Live>>,
-    /// The UIDs of objects whose deletion a watch has shown, until the ledger has answered it. A deletion proves that
-    /// the object is gone.
+    /// The UIDs from delete events, until the ledger has processed them. A delete event proves that the object is gone.
     deleted: BTreeMap<Key, Name>,
-    /// The last Pod of each name that is no longer shown, until the ledger knows of its end.
+    /// The last Pod of each name that has left the cache, until the ledger has recorded its end.
     former: BTreeMap<Key, Former>,
-    /// When each static Pod was first found missing, until it is shown again or the ledger knows of its end.
+    /// When each static Pod was first found missing, until it reappears or the ledger has recorded its end.
     missing: BTreeMap<Key, Instant>,
     networks: NetworkList,
     addresses: AddressIndex,
 }
 
-/// What is known of the networks.
+/// The sync state of the `NetworkAttachmentDefinitions`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NetworkList {
-    /// They are not read, or the cluster lacks their CRD.
+    /// Not watched, or the CRD is not installed.
     #[default]
     Off,
-    /// Their first list is on its way.
+    /// The initial list is in progress.
     Pending,
-    /// The cache has those that may be read.
+    /// The cache has all that RBAC allows it to read.
     Known,
 }
 
@@ -57,11 +56,11 @@ impl Surroundings for Cache {
     }
 }
 
-/// A Pod that is no longer shown.
+/// A Pod that has left the cache.
 #[derive(Clone, Debug)]
 struct Former {
     uid: Name,
-    /// What may be left of it, as its last version says. `None` if no container of it runs.
+    /// Where and for how long it may still run, by its last version. `None` if its containers have stopped.
     remains: Option<Remains>,
 }
 
@@ -75,15 +74,15 @@ impl Seen {
         }
     }
 
-    /// Keeps what matters of the latest version that was seen of a Pod, which may not be its last. A Pod without a Node
-    /// may have got one since, so nothing is known of it.
+    /// Records a Pod from its latest cached version, which may not be its final one. An unscheduled Pod may have been
+    /// scheduled since, so it is not recorded.
     fn keep_latest(&mut self, key: &Key, latest: &Live) {
         if !matches!(&latest.object, Ok(Object::Pod(pod)) if pod.spec.node_name.is_none()) {
             self.keep_last(key, latest);
         }
     }
 
-    /// Keeps what matters of the last version of a Pod.
+    /// Records a Pod from its final version.
     fn keep_last(&mut self, key: &Key, last: &Live) {
         if key.kind == Kind::Pod
             && let Ok(object) = &last.object
@@ -95,17 +94,15 @@ impl Seen {
 }
 
 impl Cache {
-    /// The newest version seen of an object.
     pub fn get(&self, key: &Key) -> Option<Arc<Live>> {
         self.read(|seen| seen.live.get(key).cloned())
     }
 
-    /// The UID of an object, if it was seen.
     pub fn uid(&self, key: &Key) -> Option<Name> {
         self.read(|seen| seen.live.get(key).map(|live| live.uid.clone()))
     }
 
-    /// The Namespace of this name, if it was seen and can be read.
+    /// `None` if the Namespace is not cached or cannot be parsed.
     pub fn namespace(&self, name: &Name) -> Option<Namespace> {
         let live = self.get(&Key::cluster(Kind::Namespace, name.clone()))?;
         match &live.object {
@@ -114,7 +111,6 @@ impl Cache {
         }
     }
 
-    /// What is known of the networks.
     pub fn networks(&self) -> NetworkList {
         self.read(|seen| seen.networks)
     }
@@ -123,7 +119,7 @@ impl Cache {
         self.write(|seen| std::mem::replace(&mut seen.networks, now))
     }
 
-    /// The keys of the Pods whose names begin as those of a StatefulSet's Pods do.
+    /// The keys of the Pods whose names start with the StatefulSet's name and a hyphen.
     pub(super) fn pods_of(&self, set: &Key) -> Vec<Key> {
         let first = Key::pod(&set.namespace, &format!("{}-", set.name).into());
         self.read(|seen| {
@@ -135,12 +131,10 @@ impl Cache {
         })
     }
 
-    /// All keys of a kind.
     pub fn keys(&self, kind: Kind) -> Vec<Key> {
         self.read(|seen| Self::range(seen, kind, "").map(|(key, _)| key.clone()).collect())
     }
 
-    /// The keys of a kind in one namespace.
     pub fn keys_in(&self, kind: Kind, namespace: &Name) -> Vec<Key> {
         self.read(|seen| {
             let from = Self::range(seen, kind, namespace);
@@ -148,7 +142,7 @@ impl Cache {
         })
     }
 
-    /// The addresses that Pods of a namespace name themselves and run with.
+    /// The IPs that Pods of a Namespace both request by annotation and use.
     pub fn named_and_used(&self, namespace: &Name) -> BTreeMap<IpAddr, Key> {
         self.read(|seen| {
             let pods = Self::range(seen, Kind::Pod, namespace).take_while(|(key, _)| key.namespace == *namespace);
@@ -158,7 +152,7 @@ impl Cache {
         })
     }
 
-    /// Each address that several Pods show, once for each of them.
+    /// Each IP that several Pods report, once per Pod.
     pub fn list_shared_addresses(&self) -> Vec<(IpAddr, Key, Arc<Live>)> {
         self.read(|seen| {
             let list_pods = |address| {
@@ -182,19 +176,19 @@ impl Cache {
         seen.live.range(first..).take_while(move |(key, _)| key.kind == kind)
     }
 
-    /// The UID of an object whose deletion was seen, if there is no other of its name now.
+    /// The UID from an object's delete event, unless its name has been reused.
     pub fn deleted(&self, key: &Key) -> Option<Name> {
         self.read(|seen| seen.deleted.get(key).cloned())
     }
 
-    /// Forgets a deletion that the ledger has answered. If another object of the name was deleted meanwhile, the API
-    /// server is asked for that one.
+    /// Forgets a deletion that the ledger has processed. If another object of that name was deleted meanwhile, that
+    /// deletion is confirmed with the API server.
     pub fn forget_deleted(&self, key: &Key) {
         self.write(|seen| seen.deleted.remove(key));
     }
 
-    /// What may be left of a Pod that is gone. `None` if no container of it runs. Of a Pod that was never shown, nothing
-    /// is known.
+    /// Where and for how long a deleted Pod may still run. `None` if its containers have stopped, and
+    /// `Remains::UNKNOWN` if it was never cached.
     pub fn remains(&self, key: &Key, uid: &Name) -> Option<Remains> {
         self.read(|seen| match seen.former.get(key).filter(|former| former.uid == *uid) {
             Some(former) => former.remains.clone(),
@@ -202,12 +196,12 @@ impl Cache {
         })
     }
 
-    /// Notes that no object shows a static Pod. Returns for how long that has been known.
+    /// Records that a static Pod has no mirror Pod. Returns for how long it has been missing.
     pub fn note_missing(&self, key: &Key) -> Duration {
         self.write(|seen| seen.missing.entry(key.clone()).or_insert_with(Instant::now).elapsed())
     }
 
-    /// The ledger knows of the end of every Pod of this name but the one with the UID `newest`.
+    /// Call this once the ledger has recorded the end of every Pod of this name except `newest`.
     pub fn forget_former(&self, key: &Key, newest: Option<&Name>) {
         self.write(|seen| {
             seen.missing.remove(key);
@@ -217,7 +211,7 @@ impl Cache {
         });
     }
 
-    /// Notes a version that was seen. Returns the one before.
+    /// Stores a version, and returns the previous one.
     pub fn apply(&self, key: Key, live: Arc<Live>) -> Option<Arc<Live>> {
         self.write(|seen| {
             seen.deleted.remove(&key);
@@ -229,19 +223,19 @@ impl Cache {
         })
     }
 
-    /// Notes a deletion that was seen. `last` is the last version of the object.
+    /// Records a delete event. `last` is the object's final version.
     pub fn delete(&self, key: Key, last: &Live) {
         self.write(|seen| {
             seen.replace(&key, None);
             seen.keep_last(&key, last);
-            // The ledger holds nothing for a Namespace or a network, so it would never answer.
+            // The ledger holds nothing for a Namespace or a network, so it would never process the deletion.
             if key.object().is_some() {
                 seen.deleted.insert(key, last.uid.clone());
             }
         });
     }
 
-    /// Drops objects that a new list of their kind does not show. This does not prove that they are gone.
+    /// Drops objects that a relist did not return. This does not prove that they are gone.
     pub(super) fn forget(&self, keys: &[Key]) {
         self.write(|seen| {
             for key in keys {

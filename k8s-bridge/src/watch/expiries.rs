@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use holdfast_k8s_client::pause;
 
-/// After this long without an expiry, the next one is a first one again. It is about as long as a watch lasts.
+/// The backoff resets after this long without an expiry. It is about the lifetime of a watch.
 const QUIET: Duration = Duration::from_mins(5);
 
-/// The expiries of one watch.
+/// The relist backoff of one watch.
 ///
-/// One expiry is normal, and the list that follows it must not wait. If each new watch expires as well, the API server
-/// would have to list all objects without end, so these lists get ever longer pauses. The backoff of kube's watcher
-/// does not give them, because each list in between counts as a success.
+/// One expiry is normal, and its relist must not wait. If each new watch expires as well, the API server would list all
+/// objects endlessly, so these relists back off. The backoff of kube's watcher does not cover this, because each list
+/// in between counts as a success.
 #[derive(Debug, Default)]
 pub struct Expiries {
     last: Option<Instant>,
@@ -19,7 +19,7 @@ pub struct Expiries {
 }
 
 impl Expiries {
-    /// How long the next list has to wait after an expiry at this time.
+    /// Records an expiry, and returns the delay before the relist.
     pub fn pause(&mut self, now: Instant) -> Duration {
         let is_first = self.last.replace(now).is_none_or(|last| now.duration_since(last) > QUIET);
         if is_first {
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_expiries_in_a_row_have_pauses() {
+    fn only_consecutive_expiries_back_off() {
         let mut expiries = Expiries::default();
         let begin = Instant::now();
         assert_eq!(expiries.pause(begin), Duration::ZERO);

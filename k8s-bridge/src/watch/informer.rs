@@ -25,31 +25,27 @@ use super::watch_event::WatchEvent;
 use super::work_queues::WorkQueues;
 use crate::diagnostics::report::Report;
 
-/// Objects on one page of a list.
 const PAGE: u32 = 500;
-/// How long the response to a watch may take to begin. API Priority and Fairness queues a request for up to 15 s.
+/// The timeout for the response headers of a watch. API Priority and Fairness queues a request for up to 15 s.
 const WATCH_START: Duration = Duration::from_secs(30);
-/// The same for a page of a list. The API server gives up by itself after 60 s.
+/// The same for a page of a list. The API server itself times out after 60 s.
 const LIST_START: Duration = Duration::from_secs(75);
 
-/// Follows kinds of objects for one leader session.
+/// Lists and watches objects during one leader session.
 #[derive(Clone)]
 pub struct Informer {
-    /// Where versions go.
     pub objects: Arc<Objects>,
-    /// Where keys go.
     pub queues: Arc<WorkQueues>,
-    /// Where people see whether watches are up.
     pub report: Arc<Report>,
-    /// Who else learns what is seen. It needs no bound, because its reader waits for nothing but it.
+    /// Another consumer of the watch events. It needs no bound, because its reader blocks on nothing else.
     pub sightings: Option<mpsc::UnboundedSender<WatchEvent>>,
 }
 
 impl Informer {
-    /// Follows a kind until the future is dropped. `listed` becomes true with the first complete list.
+    /// Watches a kind until the future is dropped. `listed` becomes true after the first complete list.
     ///
     /// The watcher of kube-runtime 5.0 lists without a resourceVersion by default (`ListSemantic::MostRecent`). So the
-    /// list shows what was there after this replica won, and never an older state from a cache of the API server.
+    /// list is newer than this replica's election, and never comes from a stale cache of the API server.
     pub async fn follow<T: Watchable>(self, listed: watch::Sender<bool>)
     where
         Watched<T>: Resource<DynamicType = ()>,
@@ -72,7 +68,7 @@ impl Informer {
             }
         });
         let mut events = pin!(events.backoff(Backoff::default()));
-        // The keys that the list in progress has shown.
+        // The keys that the list in progress has returned.
         let mut shown = BTreeSet::new();
         while let Some(event) = events.next().await {
             match event {
@@ -98,7 +94,7 @@ impl Informer {
                 {
                     return;
                 }
-                // The watcher tries again after a pause.
+                // The watcher retries with backoff.
                 Err(error) => {
                     let why = why(&error);
                     warn!(kind = T::KIND.name(), error = why, "watch failed; retrying with backoff");
@@ -139,7 +135,7 @@ impl Informer {
         if before.as_ref().is_some_and(|before| before.resource_version == object.live.resource_version) {
             return;
         }
-        // Pods are told apart by their UIDs, and a list shows no deletion between two of one name.
+        // A relist has no delete event between two Pods of one name, so their UIDs are compared.
         if let Some(former) = before.as_ref().filter(|before| T::KIND == Kind::Pod && before.uid != object.live.uid) {
             self.tell(|| WatchEvent::Gone { key: key.clone(), uid: former.uid.clone() });
         }
@@ -154,7 +150,6 @@ impl Informer {
         }
     }
 
-    /// Notes a deletion that a watch has shown.
     fn deleted(&self, key: Key, live: &Live) {
         self.tell(|| WatchEvent::Gone { key: key.clone(), uid: live.uid.clone() });
         if shows_static_pod(live) {
@@ -165,7 +160,7 @@ impl Informer {
         self.queue(key, None);
     }
 
-    /// Drops objects that a complete list did not show, and queues them: they may be gone.
+    /// Evicts the objects that a complete list did not return, and queues them: they may be gone.
     pub(super) fn forget_all_but(&self, kind: Kind, shown: &BTreeSet<Key>) {
         let lost: Vec<Key> = self.objects.cache.keys(kind).into_iter().filter(|key| !shown.contains(key)).collect();
         for key in &lost {
@@ -177,7 +172,7 @@ impl Informer {
         }
     }
 
-    /// Queues the objects that may ask for something else, or need a write, after a change of this one.
+    /// Queues the reconciles and status writes that a change of this object may require.
     fn queue(&self, key: Key, before: Option<&Live>) {
         self.queues.mirror_if_written(&key);
         self.queue_for_networks(&key, before);
@@ -193,7 +188,7 @@ impl Informer {
             // Pools may select the Namespace by its labels.
             self.queues.reconcile.add_all(self.objects.cache.keys_in(Kind::StatefulSet, &key.name));
         }
-        // It asks for nothing itself, but its own annotations may be misspelt or unreadable.
+        // A Namespace has no ledger action, but its annotations may be misspelt or invalid.
         self.queues.reconcile.add(key);
     }
 }
@@ -252,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pod_that_a_list_replaces_or_lacks_is_sighted_as_gone() {
+    async fn a_pod_that_a_relist_replaces_or_omits_is_reported_as_gone() {
         let (sender, mut sightings) = mpsc::unbounded_channel();
         let informer = informer(Some(sender));
         for uid in ["1", "1", "2"] {
@@ -269,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_deletion_of_the_object_that_shows_a_static_pod_proves_nothing() {
+    async fn the_deletion_of_a_mirror_pod_proves_nothing() {
         let informer = informer(None);
         let key = Key::pod(&"db".into(), &"pg-node1".into());
         let delete = |live: Live| {

@@ -25,7 +25,7 @@ fn mentions_network(set: &Live, text: &str) -> bool {
 }
 
 impl Informer {
-    /// Follows the networks whenever the API server has them, until the future is dropped.
+    /// Watches the networks whenever their CRD is installed, until the future is dropped.
     pub async fn follow_networks(self) {
         self.objects.cache.set_networks(NetworkList::Pending);
         let resource = ApiResource::erase::<Watched<Networks>>(&());
@@ -44,7 +44,7 @@ impl Informer {
                         warn!(why = status.message, "cannot watch NetworkAttachmentDefinitions; ignoring them");
                     }
                 }
-                // The watches of the other kinds report an API server that fails.
+                // The watches of the other kinds report API server failures.
                 Availability::Unknown(_) => {}
             }
         }
@@ -61,7 +61,7 @@ impl Informer {
         self.report.change(|state| state.watches.remove(&Kind::Network));
     }
 
-    /// Whether that is news. StatefulSets are then warned of the networks that are missing.
+    /// Returns whether the state changed. If so, StatefulSets are queued, to be warned of missing networks.
     fn note_known(&self) -> bool {
         let is_news = self.objects.cache.set_networks(NetworkList::Known) != NetworkList::Known;
         if is_news {

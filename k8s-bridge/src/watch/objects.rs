@@ -15,11 +15,10 @@ use tokio::sync::Notify;
 
 use super::cache::Cache;
 
-/// The objects, for one leader session.
+/// The client and the informer cache of one leader session.
 pub struct Objects {
-    /// The API server.
     pub client: Client,
-    /// What the informers have seen of it. Absence from the cache never proves that an object is gone.
+    /// Absence from the cache never proves that an object is gone.
     pub cache: Cache,
     /// Notified when a StatefulSet joins networks, so that their CRD is looked for at once.
     pub networks_wanted: Notify,
@@ -41,7 +40,6 @@ impl Surroundings for Objects {
 }
 
 impl Objects {
-    /// Nothing is seen yet.
     pub fn new(client: Client) -> Objects {
         Objects { client, cache: Cache::default(), networks_wanted: Notify::new(), is_reserved: Box::new(|_| false) }
     }
@@ -51,9 +49,9 @@ impl Objects {
         Objects { is_reserved: Box::new(is_reserved), ..self }
     }
 
-    /// An object as the API server has it now, or the proof that there is none.
+    /// GETs an object, or proves its absence.
     ///
-    /// The request has no resourceVersion, so it is answered from etcd and not from a cache of the API server.
+    /// The request has no resourceVersion, so etcd serves it and not the API server's cache.
     pub async fn fetch(&self, key: &Key) -> Result<Result<Arc<Live>, Absent>, kube::Error> {
         async fn get<T: Watchable>(api: Api<Watched<T>>, key: &Key) -> Result<Result<Arc<Live>, Absent>, kube::Error>
         where

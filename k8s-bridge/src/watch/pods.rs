@@ -18,38 +18,38 @@ use crate::watch::cache::NetworkList;
 
 pub use holdfast_k8s_objects::static_pod::runtime_uid;
 
-/// The Pods, as the present leader session sees them.
+/// The current leader session's view of the Pods.
 #[derive(Debug, Default)]
 pub struct PodView {
     objects: Mutex<Weak<Objects>>,
-    /// What keeps Nodes from giving their Pods addresses.
+    /// The problems that keep Nodes from giving their Pods addresses.
     pub node_problems: NodeProblems,
 }
 
 /// Why a Pod gets no address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unserved {
-    /// Nobody knows the Pod, because there is no leader session or the API server does not answer.
+    /// The lookup failed: there is no leader session, or the API server does not respond.
     Unknown(String),
-    /// What is missing is on its way.
+    /// The leader's cache is behind. A retry will succeed.
     NotYet(String),
-    /// The Pod is not what the Node says, or its annotations are wrong.
+    /// The Pod does not match the Node's request, or its annotations are invalid.
     Refused(String),
 }
 
 impl PodView {
-    /// Shows the objects of a leader session, until that ends.
+    /// Serves lookups from these objects until their leader session ends.
     pub(crate) fn show(&self, objects: &Arc<Objects>) {
         *self.objects.lock() = Arc::downgrade(objects);
     }
 
-    /// What a Pod of this Node asks for. `pod` has the UID that the container runtime knows, or an empty one.
+    /// Validates a Pod of `node` and returns its address request. `pod.uid` is the container runtime's, or empty.
     pub async fn wish(&self, node: &Name, pod: &PodRef) -> Result<PodWish, Unserved> {
         let objects = self.objects.lock().upgrade();
         let objects = objects.ok_or(Unserved::Unknown("the leader is not watching the Kubernetes API".to_owned()))?;
         let key = Key::pod(&pod.namespace, &pod.name);
         let live = match objects.cache.get(&key) {
-            // Without a UID, nothing would show that the cache still has an earlier Pod of this name.
+            // Without a UID, an earlier Pod of this name in the cache could not be detected.
             Some(live) if !pod.uid.is_empty() && mismatch(&key, &live, node, pod).is_none() => live,
             // The kubelet's watch may be ahead of ours.
             _ => fetch(&objects, &key).await?,
@@ -57,7 +57,7 @@ impl PodView {
         if let Some(why) = mismatch(&key, &live, node, pod) {
             return Err(Unserved::Refused(why));
         }
-        // The reconciler would take this Pod for the earlier one, and free its addresses.
+        // The reconciler would mistake this Pod for the earlier one, and free its addresses.
         if objects.cache.uid(&key).is_some_and(|seen| seen != live.uid) {
             return Err(Unserved::NotYet(format!(
                 "the leader has not yet observed the deletion of the previous {key}"
@@ -99,7 +99,7 @@ async fn fetch(objects: &Objects, key: &Key) -> Result<Arc<Live>, Unserved> {
     answer.map_err(|_| Unserved::Refused(format!("{key} not found")))
 }
 
-/// Why an object is not the running Pod that a Node names.
+/// Why an object is not the running Pod in the Node's request.
 fn mismatch(key: &Key, live: &Live, node: &Name, named: &PodRef) -> Option<String> {
     match &live.object {
         Ok(Object::Pod(pod)) if pod.spec.node_name.as_ref() != Some(node) => {

@@ -20,23 +20,21 @@ pub struct Queue {
 struct Keys {
     due: BTreeSet<Key>,
     later: BTreeSet<(Instant, Key)>,
-    /// The time of each key in `later`. It is the earliest that was asked for.
+    /// The earliest requested time of each key in `later`.
     at: HashMap<Key, Instant>,
-    /// How often in a row each key has failed.
+    /// The consecutive failures of each key.
     failures: HashMap<Key, u32>,
 }
 
 impl Queue {
-    /// Makes a key due now.
     pub fn add(&self, key: Key) {
         self.add_all([key]);
     }
 
-    /// Makes all these keys due now.
     pub fn add_all(&self, keys: impl IntoIterator<Item = Key>) {
         let mut keys = keys.into_iter().peekable();
-        // A taker that was woken for nothing runs on the thread that woke it, once that one has time. Until then, no other
-        // thread can wake it for a key.
+        // A consumer that is woken needlessly is scheduled on the waking thread, and may wait there. Until it has run,
+        // no other thread can wake it for a key.
         if keys.peek().is_some() {
             self.keys.lock().due.extend(keys);
             self.added.notify_one();
@@ -60,7 +58,7 @@ impl Queue {
         self.added.notify_one();
     }
 
-    /// Makes a key due after a pause that grows with each failure in a row.
+    /// Requeues a key with exponential backoff.
     pub fn retry(&self, key: Key) {
         let failures = {
             let mut keys = self.keys.lock();
@@ -71,12 +69,11 @@ impl Queue {
         self.add_after(key, pause(failures));
     }
 
-    /// Ends a key's failures in a row.
     pub fn succeeded(&self, key: &Key) {
         self.keys.lock().failures.remove(key);
     }
 
-    /// Waits until keys are due, and takes all that are, in their order. There may be one taker at a time.
+    /// Waits until keys are due, and takes them all, sorted. There may be only one consumer at a time.
     pub async fn take(&self) -> Vec<Key> {
         loop {
             let next = {
@@ -99,7 +96,6 @@ impl Queue {
         }
     }
 
-    /// How many keys are due now.
     pub fn due(&self) -> usize {
         self.keys.lock().due.len()
     }
@@ -126,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_later_key_comes_in_time_even_if_it_was_taken_before() {
+    async fn a_delayed_key_falls_due_even_if_it_was_taken_before() {
         let queue = Queue::default();
         queue.add_after(key(Kind::Node, "n"), Duration::from_millis(5));
         queue.add(key(Kind::Node, "n"));
@@ -135,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn adding_a_key_wakes_the_taker() {
+    async fn adding_a_key_wakes_the_consumer() {
         let queue = std::sync::Arc::new(Queue::default());
         let taker = tokio::spawn({
             let queue = queue.clone();

@@ -8,19 +8,19 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 
-/// One thing that an informer has seen. Those of one kind come in the order of its watch.
+/// An informer event. The events of one kind are in watch order.
 #[derive(Clone, Debug)]
 pub enum WatchEvent {
-    /// A version of an object, with its labels. The cache does not keep those of Pods.
+    /// An object was added or updated. The labels are separate because the cache drops those of Pods.
     Version { live: Arc<Live>, labels: Labels },
-    /// An object is no longer shown.
+    /// An object was deleted, or is missing from a relist.
     Gone { key: Key, uid: Name },
     /// A list of this kind is complete.
     Listed(Kind),
 }
 
 impl WatchEvent {
-    /// Whether it is about this kind. A version that cannot be read is about none.
+    /// Returns `false` for a version that could not be parsed.
     pub fn is_about(&self, kind: Kind) -> bool {
         match self {
             WatchEvent::Version { live, .. } => live.object.as_ref().is_ok_and(|object| object.kind() == kind),

@@ -9,8 +9,7 @@ use super::lane_queues::LaneQueues;
 use super::queue::Queue;
 use crate::diagnostics::trace::WaitingTraces;
 
-/// A Reservation is written this long after the first change, so that what Pods and Egresses wait for is written before
-/// it, and so that many changes in a row lead to one write.
+/// The delay of a Reservation write. It batches changes, and lets the writes that Pods and Egresses wait for go first.
 const LAG: Duration = Duration::from_millis(500);
 
 /// The keys that wait for a reconcile, and those that wait for a write.
@@ -18,13 +17,13 @@ const LAG: Duration = Duration::from_millis(500);
 /// These queues are the only way in which the two directions hand work to each other.
 #[derive(Debug, Default)]
 pub struct WorkQueues {
-    /// Objects that may ask something new of the ledger.
+    /// Objects that may need a ledger action.
     pub reconcile: LaneQueues,
-    /// Objects that may not show what the ledger says. Only [`WorkQueues::MIRRORED`] kinds are in it.
+    /// Objects whose status or spec may be stale. Only [`WorkQueues::MIRRORED`] kinds are queued.
     pub mirror: LaneQueues,
-    /// The traces of the requests for which those are queued.
+    /// The traces of the requests that caused those writes.
     pub(crate) traces: WaitingTraces,
-    /// StatefulSets whose Reservation may not show what the ledger says.
+    /// StatefulSets whose Reservation may be stale.
     pub reservations: Queue,
 }
 
@@ -32,7 +31,7 @@ impl WorkQueues {
     /// The kinds that the bridge writes.
     pub const MIRRORED: [Kind; 3] = [Kind::IpPool, Kind::ExternalIpPool, Kind::Egress];
 
-    /// Queues an object for a write, if its kind is written. Of a StatefulSet its Reservation is.
+    /// Queues a write of an object if the bridge writes its kind. For a StatefulSet, queues its Reservation.
     pub fn mirror_if_written(&self, key: &Key) {
         if WorkQueues::MIRRORED.contains(&key.kind) {
             self.mirror.add(key.clone());
@@ -41,7 +40,6 @@ impl WorkQueues {
         }
     }
 
-    /// Queues the Reservation of a StatefulSet for a write, after a short while.
     pub fn show_reservation(&self, stateful_set: Key) {
         self.reservations.add_after(stateful_set, LAG);
     }

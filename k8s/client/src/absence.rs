@@ -11,10 +11,10 @@ use kube::core::response::reason;
 #[derive(Debug)]
 pub struct Absent(());
 
-/// The answer to a request for one object, or the proof that there is no such object. Everything else is an error.
+/// Turns a `NotFound` for exactly this object into [`Absent`]. Every other failure stays an error.
 ///
-/// `Status::is_not_found` and `Api::get_opt` of kube 5.0 would not do. They look at the code alone if the reason is
-/// unknown, and at no name.
+/// `Status::is_not_found` and `Api::get_opt` of kube 5.0 are too lax: they ignore the name, and check only the code if
+/// the reason is unknown.
 pub fn or_absent<K: Resource, T>(
     answer: Result<T, kube::Error>,
     resource: &K::DynamicType,
@@ -27,7 +27,7 @@ pub fn or_absent<K: Resource, T>(
     }
 }
 
-/// Whether a Status says that this very object is not found. API servers name the resource (`pods`) in `details.kind`.
+/// Whether a Status is a `NotFound` for exactly this object. `details.kind` holds the resource (`pods`).
 fn is_about<K: Resource>(status: &Status, resource: &K::DynamicType, name: &str) -> bool {
     let Some(details) = &status.details else { return false };
     status.reason == reason::NOT_FOUND
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
     use crate::{Egresses, Watched};
 
-    /// What a request for the object `x` comes to if the answer has this code and body.
+    /// The result of a GET of the object `x` that gets this response.
     async fn outcome<K>(code: u16, body: &str) -> &'static str
     where
         K: Resource<DynamicType = ()> + Clone + std::fmt::Debug + serde::de::DeserializeOwned,

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use holdfast_backoff::ExponentialBackoff;
 
-/// The longest pause.
+/// The upper bound of every delay.
 pub const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The pause after so many earlier failures in a row. It doubles up to [`PAUSE_MAX`], and half of it is jitter.
+/// The delay after `failures` consecutive failures. It doubles up to [`PAUSE_MAX`], and half of it is jitter.
 pub fn pause(failures: u32) -> Duration {
     ExponentialBackoff { min: Duration::from_millis(500), max: PAUSE_MAX, jitter: 0.5 }.delay_after(failures)
 }

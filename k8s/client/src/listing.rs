@@ -9,16 +9,15 @@ use serde::de::DeserializeOwned;
 use super::backoff::pause;
 use super::response::{RequestError, answered};
 
-/// Objects on one page.
 const PAGE: u32 = 500;
-/// How often in a row one page is asked for.
+/// The most consecutive attempts for one page.
 const TRIES: u32 = 4;
 
-/// What `keep` makes of every object of a collection, or why not every page arrived.
+/// Lists a whole collection and maps each object with `keep`. Fails unless every page arrives.
 ///
-/// The list has no resourceVersion, so all its pages show the state that etcd had at the first page. After an error the
-/// same page is asked for again. If that state is no longer kept (code 410), the list restarts: the token that the API
-/// server then offers would continue with a newer state, and miss what has moved between pages.
+/// The list has no resourceVersion, so all pages show etcd's state at the first page. A failed page is retried. If that
+/// state has been compacted (410), the list restarts: the token that the API server then offers would continue in a
+/// newer state, and miss objects that moved between pages.
 pub async fn list_all<K, T, I>(api: &Api<K>, mut keep: impl FnMut(&K) -> I) -> Result<Vec<T>, RequestError>
 where
     K: Clone + DeserializeOwned + Debug,
@@ -90,12 +89,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_expired_list_begins_anew() {
+    async fn an_expired_list_restarts() {
         assert_eq!(listed(&[200, 410]).await, (Ok(1_100), vec![200, 410, 200, 200, 200]));
     }
 
     #[tokio::test]
-    async fn a_list_without_its_last_page_is_none() {
+    async fn a_list_without_its_last_page_fails() {
         let (count, codes) = listed(&[200, 200, 404, 404, 404, 404]).await;
         assert_eq!(count, Err(Some(404)));
         assert_eq!(codes.len(), 6);

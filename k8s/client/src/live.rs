@@ -7,30 +7,27 @@ use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name};
 use serde_json::Value;
 
-/// One version of an object that the API server has.
+/// One version of an object from the API server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Live {
-    /// The object, or why it cannot be read.
+    /// The parsed object, or the parse error.
     pub object: Result<Object, FieldProblem>,
-    /// Its UID.
     pub uid: Name,
-    /// Its version.
     pub resource_version: Name,
     /// `metadata.generation`, if its kind counts it.
     pub generation: Option<i64>,
     /// `status` of the kinds that the bridge writes. It is null for the others.
     pub status: Value,
-    /// Who wrote what, of the kinds that the bridge writes.
+    /// `metadata.managedFields` of the kinds that the bridge writes.
     pub managers: Vec<Manager>,
 }
 
 impl Live {
-    /// What the object asks of the ledger, if its Namespace has no annotations.
+    /// The object's ledger action, ignoring its Namespace's annotations.
     pub fn asked(&self) -> Option<Action> {
         translate::translate(self.object.as_ref().ok()?, None).ok()?.action
     }
 
-    /// What a pool asks of the ledger.
     pub fn asked_pool(&self) -> Option<PutPool> {
         match self.asked()? {
             Action::PutPool(put) => Some(put),
@@ -39,7 +36,7 @@ impl Live {
     }
 }
 
-/// Whether one resourceVersion of an object is newer than another. If one of them is not a number, nobody knows.
+/// Compares two resourceVersions. Returns `false` if either is not a number.
 pub fn is_newer(one: &str, other: &str) -> bool {
     matches!((one.parse::<u64>(), other.parse::<u64>()), (Ok(one), Ok(other)) if one > other)
 }

@@ -4,7 +4,6 @@ use std::error::Error;
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
-/// How long an answer may take.
 pub const PATIENCE: Duration = Duration::from_secs(15);
 
 /// The failure of a request. Its message includes all causes.
@@ -43,7 +42,7 @@ pub async fn answered<T>(request: impl Future<Output = Result<T, kube::Error>>) 
     Ok(tokio::time::timeout(PATIENCE, request).await.map_err(|_| RequestError::Timeout)??)
 }
 
-/// An error in one line: what the API server answered, or why it could not be asked, with every cause.
+/// Formats an error as one line: the API server's Status, or the transport error with all of its sources.
 pub fn cause(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         return format!("{} {}: {}", status.code, status.reason, status.message);

@@ -22,16 +22,15 @@ use super::live::Live;
 
 /// A kind that is watched.
 pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
-    /// The kind.
     const KIND: Kind;
     /// The path segment of its collection.
     const PLURAL: &'static str;
-    /// Whether its objects live in a namespace, as a type of kube.
+    /// kube's scope type: namespaced or cluster-wide.
     type Scope;
-    /// The form in which an object is read from the wire.
+    /// The type that responses are deserialized into.
     type Wire: DeserializeOwned;
 
-    /// Turns an object from the wire into what is kept of it.
+    /// Reduces an object to its cached form.
     fn keep(wire: Self::Wire) -> Result<(objects::ObjectMeta, Live), serde_json::Error>;
 }
 
@@ -39,21 +38,19 @@ pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct Watched<T> {
     meta: ObjectMeta,
-    /// What is kept of it.
     pub live: Arc<Live>,
-    /// Its labels, of which `live` may have none.
+    /// The labels, which `live` may have dropped.
     pub labels: Labels,
     kind: std::marker::PhantomData<T>,
 }
 
 impl<T: Watchable> Watched<T> {
-    /// Its key.
     pub fn key(&self) -> Key {
         let name = |name: &Option<String>| Name::from(name.as_deref().unwrap_or_default());
         Key { kind: T::KIND, namespace: name(&self.meta.namespace), name: name(&self.meta.name) }
     }
 
-    /// Requests for all objects of the kind, in all namespaces.
+    /// The API of the kind, across all Namespaces.
     pub fn api(client: Client) -> Api<Watched<T>> {
         Api::all(client)
     }
@@ -103,7 +100,7 @@ impl<T: Watchable> Resource for Watched<T> {
     }
 }
 
-/// A kind whose every object can be read, because the API server checks its schema.
+/// Defines a built-in kind. Its objects always parse, because the API server validates their schema.
 macro_rules! typed {
     ($marker:ident, $type:ty, $kind:expr, $plural:literal, $scope:ty, $object:expr) => {
         #[doc = concat!("All ", $plural, ".")]
@@ -136,7 +133,7 @@ macro_rules! typed {
     };
 }
 
-/// A custom kind. One object that cannot be read does not keep the others from being read.
+/// Defines a custom kind. An object that fails to parse does not affect the others.
 macro_rules! custom {
     ($marker:ident, $kind:expr, $plural:literal, $scope:ty) => {
         #[doc = concat!("All ", $plural, ".")]
@@ -167,7 +164,7 @@ custom!(ExternalIpPools, Kind::ExternalIpPool, "externalippools", ClusterResourc
 custom!(Egresses, Kind::Egress, "egresses", ClusterResourceScope);
 custom!(Networks, Kind::Network, "network-attachment-definitions", NamespaceResourceScope);
 
-/// Whether an object only shows a static Pod. Its deletion does not prove that the Pod is gone.
+/// Whether an object is a mirror Pod. Its deletion does not prove that the static Pod is gone.
 pub fn shows_static_pod(live: &Live) -> bool {
     static_pod::hash(&live.uid).is_some()
 }
@@ -219,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_pod_with_a_short_hash_shows_a_static_pod() {
+    fn only_a_pod_with_a_short_hash_is_a_mirror_pod() {
         assert!(shows_static_pod(&annotated::<Pods>("db", "pg", &"a".repeat(64))));
         for other in [
             annotated::<Pods>("db", "pg", ""),

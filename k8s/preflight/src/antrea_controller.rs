@@ -16,36 +16,31 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// Antrea's controller is at work if its last heartbeat is younger than this. It sends one a minute.
+/// antrea-controller counts as running if its last heartbeat is younger than this. It sends one a minute.
 const HEARTBEAT_MAX: SignedDuration = SignedDuration::from_mins(5);
 /// The ConfigMap with the configurations of Antrea's controller and agents.
 pub const CONFIG: &str = "antrea-config";
-/// The Namespace of Antrea, if its controller does not say.
+/// Antrea's Namespace, unless its controller reports another.
 pub const NAMESPACE: &str = "kube-system";
-/// With one of these features antrea-controller gives addresses of pools, or writes the status of pools.
+/// The feature gates with which antrea-controller allocates from pools, or writes their status.
 pub const OF_CONTROLLER: [&str; 3] = ["AntreaIPAM", "Egress", "ServiceExternalIP"];
-/// With one of these features Antrea's agents write pools or Egresses.
+/// The feature gates with which Antrea's agents write pools or Egresses.
 pub const OF_AGENTS: [&str; 2] = ["AntreaIPAM", "Egress"];
 
-/// Antrea's controller, as its own object `AntreaControllerInfo` says.
+/// antrea-controller, as reported in `AntreaControllerInfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AntreaController {
-    /// Its last heartbeat.
     pub heartbeat: Timestamp,
-    /// Its Namespace.
     pub namespace: String,
-    /// Its Pod.
     pod: String,
 }
 
-/// What Antrea's ConfigMap says of its controller and agents.
+/// The parsed `antrea-config` ConfigMap.
 #[derive(Debug)]
 pub struct AntreaConfig {
-    /// The features of the controller that are given, and whether they are on.
     pub controller: Component,
-    /// Those of the agents.
     pub agents: Component,
-    /// When somebody last changed it, in seconds since 1970.
+    /// The last change of its data, in seconds since the Unix epoch.
     changed: Option<i64>,
 }
 
@@ -53,7 +48,7 @@ pub struct AntreaConfig {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Component {
-    /// Features that are given. The others have the default of Antrea's release.
+    /// The explicit feature gates. The others have the default of Antrea's release.
     #[serde(default)]
     feature_gates: Option<BTreeMap<String, bool>>,
     /// Whether Pods are bridged into the Nodes' network, with addresses from IPPools.
@@ -67,7 +62,7 @@ impl Component {
         self.feature_gates.as_ref()?.get(feature).copied()
     }
 
-    /// Those of these features that are not turned off expressly.
+    /// The given feature gates that are not explicitly disabled.
     pub fn not_off(&self, features: &[&'static str]) -> Vec<&'static str> {
         features.iter().copied().filter(|feature| self.has(feature) != Some(false)).collect()
     }
@@ -91,7 +86,7 @@ pub enum ConfigError {
 }
 
 impl AntreaController {
-    /// Antrea's controller. `None` if it has never run here.
+    /// `None` if antrea-controller has never run in this cluster.
     pub async fn find(client: &Client) -> Result<Option<AntreaController>, kube::Error> {
         let kind = GroupVersionKind::gvk("crd.antrea.io", "v1beta1", "AntreaControllerInfo");
         let resource = ApiResource::from_gvk_with_plural(&kind, "antreacontrollerinfos");
@@ -100,7 +95,7 @@ impl AntreaController {
         match or_absent::<DynamicObject, _>(infos.get(name).await, &resource, name) {
             Ok(info) => Ok(info.ok().and_then(|info| AntreaController::of(&info))),
             Err(error) => {
-                // Where Antrea never was, its kind is not defined. No answer about an object can prove that.
+                // Without Antrea the kind is not defined, which only API discovery can prove.
                 if is_served(client, &resource).await? { Err(error) } else { Ok(None) }
             }
         }
@@ -117,7 +112,6 @@ impl AntreaController {
         })
     }
 
-    /// Whether it has sent a heartbeat lately.
     pub fn is_at_work(&self) -> bool {
         Timestamp::now().duration_since(self.heartbeat) < HEARTBEAT_MAX
     }
@@ -149,7 +143,7 @@ impl AntreaConfig {
         pod.metadata.creation_timestamp.as_ref().map(|at| at.0.as_second()) >= self.changed
     }
 
-    /// Reads Antrea's configuration, or says why it cannot be known.
+    /// Reads Antrea's configuration. The inner error says why it is unavailable.
     pub async fn read(client: &Client, namespace: &str) -> Result<Result<AntreaConfig, ConfigError>, kube::Error> {
         let config = match known::<ConfigMap>(client, namespace, CONFIG).await? {
             Ok(config) => config,
@@ -171,7 +165,7 @@ impl AntreaConfig {
     }
 }
 
-/// An object, or why nothing is known of it: there is none, or it may not be read.
+/// GETs an object. The inner error says that it is missing, or that the API server refused the request.
 async fn known<K>(client: &Client, namespace: &str, name: &str) -> Result<Result<K, ConfigError>, kube::Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
@@ -208,7 +202,7 @@ mod tests {
         assert_eq!(AntreaController::find(&server.client()).await.expect("there is none"), None);
     }
 
-    /// Why a controller may write that has this configuration, which was changed at 10:00, and a Pod of this time.
+    /// Runs the check with this configuration, changed at 10:00, and a Pod that was created at `pod`.
     async fn may_write(config: Option<&str>, pod: &str) -> Option<String> {
         let server = fake_api::Api::new();
         let namespace = "/api/v1/namespaces/antrea";

@@ -8,18 +8,18 @@ use serde_json::Value;
 
 use super::listed_address::listed_items;
 
-/// Who waits for a new status.
+/// The party that waits for a status update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// Nobody: it shows which Pods use their addresses by now, how many addresses are free, or newer reasons.
+    /// Nobody: the update only changes which Pods use their addresses, the free count, or the reasons of conditions.
     ByNobody,
     /// Pods of these Namespaces, for the addresses that their StatefulSets got.
     ByPods(BTreeSet<Name>),
-    /// The traffic of an Egress, for its address and its Node; or a person, for the answer to an edit of `spec`.
+    /// An Egress's traffic, for its IP and its Node; or a user, for the result of an edit of `spec`.
     ByOthers,
 }
 
-/// Who waits for the change from the status that is there to the wanted one.
+/// Classifies the update from the current status `there` to `wanted`.
 pub fn awaited(kind: Kind, there: &Value, wanted: &Value) -> Awaited {
     let differs = |field: &str| there.get(field) != wanted.get(field);
     let is_moved = || ["egressNode", "egressIP", "egressIPs"].into_iter().any(differs);
@@ -29,8 +29,8 @@ pub fn awaited(kind: Kind, there: &Value, wanted: &Value) -> Awaited {
     if kind == Kind::IpPool { reserved_otherwise(there, wanted) } else { Awaited::ByNobody }
 }
 
-/// Who waits for addresses that the status does not show as reserved for the same ordinal. An address that has passed
-/// to another owner counts too, because the previous owner's Pod must not take it from the list.
+/// Classifies the addresses that the current status does not list for the same ordinal. An address that has passed to
+/// another owner counts too, because the previous owner's Pod must not take it from the list.
 fn reserved_otherwise(there: &Value, wanted: &Value) -> Awaited {
     let ordinal = |item: &'_ Value| item.pointer("/owner/statefulSet").cloned();
     let shown: HashMap<&str, &Value> =
@@ -51,7 +51,7 @@ fn reserved_otherwise(there: &Value, wanted: &Value) -> Awaited {
     if namespaces.is_empty() { Awaited::ByNobody } else { Awaited::ByPods(namespaces) }
 }
 
-/// What the conditions say about the object as it is written. `Exhausted` changes with the use of addresses.
+/// The conditions that respond to the spec. `Exhausted` is excluded: it changes with address usage.
 fn answers(status: &Value) -> Vec<[Option<&Value>; 3]> {
     let conditions = status.get("conditions").and_then(Value::as_array).into_iter().flatten();
     let answers = conditions.filter(|condition| condition["type"] != "Exhausted");

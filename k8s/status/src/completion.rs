@@ -13,9 +13,9 @@ const OLDER_MAX: usize = 3;
 /// Why an object's current spec is not in effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Why, for programs.
+    /// The machine-readable reason.
     pub reason: ConditionReason,
-    /// One line, for people.
+    /// A human-readable line.
     pub message: String,
     /// The `metadata.generation` that is refused.
     pub generation: Option<i64>,
@@ -24,20 +24,20 @@ pub struct Refusal {
 /// The `observedGeneration` of the conditions in a status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observed {
-    /// The ledger's rows are what this generation of the object asks for.
+    /// The ledger reflects this generation of the object.
     Generation(i64),
-    /// The object has changed since, and the ledger does not know the change yet: the conditions keep theirs.
+    /// The ledger does not reflect the current generation yet, so the conditions keep their value.
     Unchanged,
 }
 
-/// Whether a status shows a newer state than rows that last changed at `index`. It is then left alone.
+/// Whether the current status is newer than rows that last changed at `index`, and so must not be overwritten.
 ///
-/// An index that another writer wrote, or that is of another Raft cluster, proves nothing.
+/// An index from another writer or another Raft cluster proves nothing.
 pub fn is_newer(there: &Value, managers: &[Manager], cluster: &str, index: u64) -> bool {
     is_newer_in("index", there, managers, cluster, index)
 }
 
-/// The same for a status whose `holdfast` has its place in the log in another field.
+/// Like [`is_newer`], but compares `holdfast.<field>` with `at`.
 pub fn is_newer_in(field: &str, there: &Value, managers: &[Manager], cluster: &str, at: u64) -> bool {
     let shown = there.get("holdfast").and_then(|holdfast| holdfast.get(field)?.as_u64());
     let is_of_this_group = there.pointer("/holdfast/cluster").and_then(Value::as_str) == Some(cluster);
@@ -62,8 +62,8 @@ pub fn refuse(status: &mut Value, kind: Kind, refusal: &Refusal, now: &str) {
     put_condition(status, shown, refusal, now);
 }
 
-/// Puts the condition `SpecWritten` into the status of an Egress. It says that the API server does not take the ledger's
-/// address into `spec`, and is there only while that is so.
+/// Sets the condition `SpecWritten` of an Egress. It is present only while the API server rejects the write of the
+/// allocated IP to `spec`.
 pub fn spec_is_not_written(status: &mut Value, why: &str, generation: Option<i64>, now: &str) {
     let message = format!("failed to write the allocated IP to spec: {why}");
     put_condition(
@@ -80,8 +80,8 @@ pub fn put_duplicate(status: &mut Value, message: String, now: &str) {
     put_condition(status, ConditionType::AddressesUnique, &refusal, now);
 }
 
-/// Puts the condition `AppliedToAll` into the status of an Egress that loses Pods to these older ones. While they are
-/// not known, the condition stays as it is there.
+/// Sets the condition `AppliedToAll` of an Egress that loses Pods to the `older` ones. If `older` is `None`, the
+/// condition is copied from the current status `there`.
 pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Value, now: &str) {
     let shown = ConditionType::AppliedToAll;
     let message = match older {
@@ -104,7 +104,7 @@ pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Va
     }
 }
 
-/// Puts a condition that is `False` into a status, in the place of the one of its type.
+/// Sets a condition to `False`, replacing the one of its type.
 fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, now: &str) {
     let shown = shown.to_string();
     let mut condition = Map::new();
@@ -131,8 +131,7 @@ fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, no
     }
 }
 
-/// Gives each condition its `observedGeneration`, and the `lastTransitionTime` of the one that is there if both have
-/// the same `status`.
+/// Sets each condition's `observedGeneration`. Keeps the current `lastTransitionTime` unless its `status` has changed.
 pub fn complete(wanted: &mut Value, there: &Value, observed: Observed) {
     let before = there.get("conditions").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let conditions = wanted.get_mut("conditions").and_then(Value::as_array_mut);
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_higher_index_that_the_same_group_wrote_is_newer() {
+    fn only_a_higher_index_from_the_same_cluster_is_newer() {
         let ours = vec![manager("holdfast", &json!({"f:holdfast": {"f:index": {}}}))];
         let others = vec![manager("kubectl-edit", &json!({"f:holdfast": {"f:index": {}}}))];
         let both = [ours.clone(), others.clone()].concat();

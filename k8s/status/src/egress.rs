@@ -11,8 +11,8 @@ use holdfast_statemachine::{Ledger, Name};
 
 use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
 
-/// `spec` in the form in which it was written, with the addresses that the ledger chose. `rest` is the part of the spec
-/// that the ledger keeps without reading it.
+/// Builds `spec` in its original form, with the IPs that the ledger allocated. `rest` is the part of the spec that is
+/// opaque to the ledger.
 pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
     let OpaqueFields { applied_to, bandwidth, .. } = OpaqueFields::from_text(rest);
     let text = |address: IpAddr| Name::from(address.to_string());
@@ -40,7 +40,7 @@ pub fn egress_spec(row: &EgressRow, rest: &str) -> EgressSpec {
     spec
 }
 
-/// `status`. Its singular fields show the first address that has a Node.
+/// Builds `status`. Its singular fields show the first IP that has a Node.
 pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressStatus {
     let placements = ledger.tables().placements();
     let holdfast = Holdfast { cluster: cluster.into(), index: row.stamp.index, term: None };
@@ -106,7 +106,7 @@ fn assigned(ledger: &Ledger, row: &EgressRow, granted: &[(IpAddr, Option<&Placem
     )
 }
 
-/// Says that items have no address, if some have none.
+/// The message about unallocated items, if there are any.
 pub(super) fn unallocated(granted: usize, total: usize) -> Option<String> {
     match total - granted {
         0 => None,
@@ -115,8 +115,8 @@ pub(super) fn unallocated(granted: usize, total: usize) -> Option<String> {
     }
 }
 
-/// Says that an address stays on a Node which is not ready, if it does. The ledger leaves an address there between two
-/// entries only where most Nodes of its pool are not ready.
+/// The message for an IP that stays on a Node which is not ready. The ledger leaves it there between two entries only
+/// if most Nodes of its pool are not ready.
 fn stays(ledger: &Ledger, address: IpAddr, placement: &PlacementRow) -> Option<String> {
     let is_unready = ledger.tables().life(&placement.node) == Some(Life::NotReady);
     is_unready.then(|| format!("{address} is not moved: its Node is not ready, but neither are most other Nodes"))

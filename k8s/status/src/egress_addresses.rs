@@ -11,21 +11,21 @@ use holdfast_statemachine::row::{EgressItemRow, EgressRow};
 use holdfast_statemachine::{Name, address};
 use serde_json::{Value, json};
 
-/// Antrea's controller. The addresses that it wrote, it chose.
+/// The field manager of antrea-controller. The IPs that it wrote were allocated, not user-specified.
 const ANTREA: &str = "antrea-controller";
 
 /// How the addresses in a spec compare with those in the ledger.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SpecDiff {
-    /// The spec shows what the ledger says.
+    /// The spec matches the ledger.
     UpToDate,
-    /// The spec asks for something that the ledger does not know yet. A reconcile will propose it.
+    /// The spec is newer than the ledger. A reconcile will propose it.
     Ahead,
     /// These fields of the spec are to be written.
     Patch(Value),
 }
 
-/// Whether the addresses of a spec were chosen for its user: only Holdfast or Antrea's controller wrote them.
+/// Whether a spec's IPs were allocated, not user-specified: only Holdfast or antrea-controller wrote them.
 pub fn addresses_were_chosen(spec: &EgressSpec, managers: &[Manager]) -> bool {
     let field = if is_plural(spec) { "egressIPs" } else { "egressIP" };
     let mut owners = managers.iter().filter(|manager| manager.owns(&["spec", field])).peekable();
@@ -44,9 +44,9 @@ pub fn compare(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
     if row.plural { plural(spec, chosen, row) } else { singular(spec, chosen, row) }
 }
 
-/// Takes addresses that the ledger chose once, and has replaced since, out of what an Egress asks for.
+/// Removes IPs from an Egress's request that the ledger once allocated and has since replaced.
 ///
-/// The spec still shows them until it is written. Nobody asked for them.
+/// They stay in the spec until it is rewritten, but no user requested them.
 pub fn drop_replaced_choices(put: &mut PutEgress, chosen: bool, row: &EgressRow) {
     if !chosen || put.uid != row.uid {
         return;
@@ -119,11 +119,11 @@ fn plural(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
     SpecDiff::Patch(json!({"egressIPs": texts}))
 }
 
-/// The ledger does not know yet what the spec asks for.
+/// The spec is newer than the ledger.
 #[derive(Debug)]
 struct NotKnownYet;
 
-/// The address that an item of the spec should show, given the one that is there.
+/// The IP that an item of the spec should have, given its current value.
 fn address(there: Option<&str>, chosen: bool, item: &EgressItemRow) -> Result<Option<Name>, NotKnownYet> {
     let text = |address: IpAddr| Name::from(address.to_string());
     let Some(there) = there else {
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_choice_is_not_asked_for() {
+    fn a_replaced_allocation_is_not_requested() {
         let put = |addresses: [&str; 2]| PutEgress {
             name: "e".into(),
             uid: "u".into(),

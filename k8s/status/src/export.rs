@@ -48,11 +48,11 @@ pub struct Whole<Spec, Status> {
     #[serde(rename = "apiVersion")]
     api_version: &'static str,
     kind: &'static str,
-    /// What identifies it.
+    /// The object's metadata.
     pub metadata: Metadata,
-    /// What is wanted, with the addresses that the ledger chose.
+    /// The desired state, with the IPs that the ledger allocated.
     pub spec: Spec,
-    /// What the ledger says.
+    /// The status, from the ledger.
     pub status: Status,
 }
 
@@ -146,7 +146,7 @@ fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, cluster: &str) -> Expor
     metadata.annotations = egress_annotations(ledger.tables(), name);
     let spec = egress_spec(row, &ledger.tables().egress_rest(name));
     let mut status = egress_status(ledger, row, cluster);
-    // Where agents realise Egresses, `True` means that they have done so, and no row says that.
+    // With the Egress gateway, `True` means that the agents host the IPs, and no row records that.
     if ledger.liveness() != Liveness::Kubelet
         && let Some(assigned) = status.conditions.iter_mut().find(|it| it.reason == ConditionReason::ASSIGNED)
     {

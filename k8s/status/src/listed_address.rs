@@ -56,7 +56,7 @@ pub struct ListedOrdinal {
     pub index: u32,
 }
 
-/// The items of a status as they stand.
+/// The unparsed items of `status.ipAddresses`.
 pub fn listed_items(status: &Value) -> &[Value] {
     status.get("ipAddresses").and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }

@@ -166,7 +166,7 @@ fn conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -> Vec<
         ),
         Some((_, recorded)) => {
             let kept = if row.ranges.is_empty() { "" } else { "; the last accepted ranges stay in effect" };
-            // The recorded reason is of the last attempt. The condition gives the reason of now.
+            // The recorded reason is from the last attempt. The condition gives the current one.
             let waiting = ledger.pool_waiting(id).unwrap_or_else(|| recorded.clone());
             Condition::new(
                 ConditionType::Ready,

@@ -13,12 +13,12 @@ use super::shape::{Condition, EgressAddress, EgressStatus, Holdfast};
 /// The most faults that a condition names.
 const FAULTS_MAX: usize = 3;
 
-/// What is realised of one address of an Egress.
+/// The state of one egress IP, as the agents report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Realisation {
-    /// Since when this is so, in milliseconds since the Unix epoch.
+    /// The time of the last change, in milliseconds since the Unix epoch.
     pub since: Millis,
-    /// What is so.
+    /// Whether and where the IP is hosted.
     pub state: Realised,
     /// The faults that the agents have measured, the worst first.
     pub faults: Vec<(TrafficFault, String)>,
@@ -70,25 +70,25 @@ impl TrafficFault {
     }
 }
 
-/// Which Node hosts an address, or why none does. The texts are whole clauses.
+/// The Node that hosts an IP, or why none does. The texts are whole clauses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Realised {
     /// The agent of this Node hosts it.
     On(Name),
     /// The ledger has no Node for it, and explains why.
     Unplaced,
-    /// It is only a matter of time.
+    /// It will be hosted without intervention.
     Pending(String),
-    /// Somebody has to look after it.
+    /// An operator must act.
     Blocked(String),
     /// This Node hosts it, but traffic does not pass, for this reason.
     Impaired(Name, String),
 }
 
-/// What is realised of each address of one Egress.
+/// The reported state of each IP of one Egress.
 pub type Realisations = BTreeMap<IpAddr, Realisation>;
 
-/// `status`, as the leader of `term` sees it. Its singular fields show the first address that is hosted.
+/// Builds `status` as the leader of `term` sees it. Its singular fields show the first IP that is hosted.
 pub fn realised_status(
     ledger: &Ledger,
     row: &EgressRow,

@@ -16,7 +16,7 @@ use super::shape::{Condition, time_of};
 
 /// The most blocks that are listed.
 const BLOCKS_MAX: usize = 100;
-/// The most blocks that the line for people names.
+/// The most blocks in the summary line.
 const NAMED_MAX: usize = 3;
 /// The longest message of a condition, in bytes. A StatefulSet may name thousands of pools, and each has its numbers.
 const MESSAGE_MAX: usize = 1_024;
@@ -30,7 +30,7 @@ pub struct ReservationStatus {
     /// How many replicas are to have addresses. `None` if the ledger does not know the StatefulSet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,
-    /// The first blocks in one line, for people.
+    /// A human-readable summary of the first blocks.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub addresses: String,
     /// The first 100 blocks, by ordinal.
@@ -41,7 +41,7 @@ pub struct ReservationStatus {
     /// The free addresses that are kept for growth, of each family.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub headroom: String,
-    /// What is kept although no replica is to have it.
+    /// The ordinals outside the replica range that keep their addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retained: Option<RetainedOrdinals>,
     /// `Accepted` and `Granted`.
@@ -65,7 +65,7 @@ pub struct ReservedBlock {
     pub network: Option<String>,
 }
 
-/// Ordinals that are not wanted and keep their addresses.
+/// Ordinals outside the replica range that keep their addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RetainedOrdinals {
     /// How many there are.
@@ -85,10 +85,10 @@ pub struct ShownRevision {
     pub revision: Revision,
 }
 
-/// Times that the rows do not have.
+/// Timestamps that are not in the ledger's rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Times {
-    /// Since when the reservation waits, if that is known.
+    /// The start of the reservation's wait, if it is known.
     pub waiting_since: Option<Millis>,
     /// The time now.
     pub now: Millis,
@@ -149,10 +149,10 @@ pub fn reservation_status(
 }
 
 impl ReservationStatus {
-    /// This status together with that of the StatefulSet's reservation on another network.
+    /// Merges this status with that of the StatefulSet's reservation on another network.
     #[must_use]
     pub fn joined(mut self, other: ReservationStatus) -> ReservationStatus {
-        // A network that waits says most, and one that the StatefulSet has left says least.
+        // A waiting network takes precedence, and one that the StatefulSet has left comes last.
         let rank = |phase| ["Releasing", "Granted"].iter().position(|it| *it == phase).unwrap_or(2);
         let (ours, theirs) = (rank(self.phase), rank(other.phase));
         if theirs > ours {
@@ -182,15 +182,14 @@ impl ReservationStatus {
         }
     }
 
-    /// Says which network uses the blocks of these pools.
+    /// Sets the network of the blocks of these pools.
     pub fn name_network(&mut self, label: &str, pools: &[Name]) {
         for block in self.blocks.iter_mut().filter(|block| pools.contains(&block.pool)) {
             block.network.get_or_insert_with(|| network_name(label));
         }
     }
 
-    /// Says that Pods cannot use all the addresses yet that the ledger holds for them. What the ledger itself waits for
-    /// goes first.
+    /// Reports that Pods cannot use all of their reserved addresses yet. A wait in the ledger takes precedence.
     pub fn not_listed(&mut self, why: &str, now: Millis) {
         if self.phase != "Granted" {
             return;
@@ -218,7 +217,7 @@ fn phase(
             Condition::new(ConditionType::Granted, false, changed, ConditionReason::RELEASING, message.to_owned());
         return ("Releasing", granted);
     }
-    // The reasons of now. If the next entries of the log are still to grant the addresses, there are none yet.
+    // The current reasons. There are none yet if later log entries are still to grant the addresses.
     let mut waiting = ledger.reservation_waiting(id);
     if waiting.is_empty() && row.pending.is_some_and(|pending| pending.plan) {
         waiting.push(Waiting::Queued);
@@ -234,7 +233,7 @@ fn phase(
     (if holdings.is_empty() { "Pending" } else { "Partial" }, granted)
 }
 
-/// A message that may be of any length, in at most 1,024 bytes.
+/// Truncates a message to 1,024 bytes.
 pub fn cut_message(mut message: String) -> String {
     if message.len() > MESSAGE_MAX {
         let more = "…";
@@ -269,7 +268,7 @@ fn in_one_line(blocks: &[Block]) -> String {
     line
 }
 
-/// The ordinals that have a row and are not wanted. One that never had a Pod has none, and is freed at once.
+/// The ordinals outside the replica range that have a row. One that never had a Pod has none, and is freed at once.
 fn retained(ledger: &Ledger, id: &StatefulSetId, spec: Option<&ReserveSpec>) -> Option<RetainedOrdinals> {
     let wanted = spec.map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas));
     let (ordinals, at) = (ledger.tables().ordinals(), |ordinal| (id.clone(), ordinal));
@@ -383,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_stateful_set_waits_for_has_numbers_and_a_time() {
+    fn a_wait_is_reported_with_numbers_and_a_time() {
         let mut ledger = Ledger::new();
         apply(&mut ledger, [pool("a", "10.0.0.10", "10.0.0.12"), set(5, "a", &json!({}))]);
         let waits = status(&ledger);
@@ -418,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_retained_has_an_end_if_all_of_it_has_one() {
+    fn retention_has_an_end_only_if_every_ordinal_has_one() {
         let mut ledger = Ledger::new();
         let rules = json!({"holdfast.dev/when-scaled": "30m", "holdfast.dev/when-deleted": "1h"});
         let grown = [pool("a", "10.0.0.10", "10.0.0.99"), set(3, "a", &rules), bind(0), bind(1), bind(2)];

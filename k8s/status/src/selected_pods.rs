@@ -6,7 +6,7 @@ use super::completion::is_up_to_date;
 
 const FIELD: &str = "selectedPods";
 
-/// Puts the number of an Egress's Pods into its status. While that is not known, the number stays as it is there.
+/// Sets `selectedPods`. If `count` is `None`, the value is copied from the current status `there`.
 pub fn put_selected_pods(status: &mut Value, count: Option<u32>, there: &Value) {
     let count = count.map(Value::from).or_else(|| there.get(FIELD).cloned());
     if let (Some(status), Some(count)) = (status.as_object_mut(), count) {
@@ -14,12 +14,12 @@ pub fn put_selected_pods(status: &mut Value, count: Option<u32>, there: &Value) 
     }
 }
 
-/// The number that a written status has and the stored one lacks. The API server prunes it if the CRD is older.
+/// The `selectedPods` that was written but not stored. The API server prunes it if the CRD is older.
 pub fn pruned_count(written: &Value, stored: &Value) -> Option<u64> {
     written.get(FIELD).filter(|_| stored.get(FIELD).is_none())?.as_u64()
 }
 
-/// Whether a status lacks nothing but the number that the last write has lost, so that another write would be in vain.
+/// Whether a status differs only in the count that was pruned from the last write, so that another write is useless.
 pub fn lacks_only_pruned_count(there: &Value, wanted: &Value, pruned: Option<u64>) -> bool {
     if pruned.is_none() || pruned_count(wanted, there) != pruned {
         return false;

@@ -38,7 +38,7 @@ pub struct ExternalIpPoolStatus {
     pub holdfast: Holdfast,
 }
 
-/// `status` of an Egress. A static one has addresses and a condition here only where agents realise it.
+/// `status` of an Egress. A static one has IPs and a condition here only with the Egress gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct EgressStatus {
     /// The Node of the first address that has one. It is empty if none has.
@@ -65,7 +65,7 @@ pub struct Usage {
     pub total: u64,
     /// Addresses that are held.
     pub used: u64,
-    /// Addresses that are not.
+    /// Addresses that are not held.
     pub free: u64,
     /// The length of the longest run of free addresses in one range: the largest block that a StatefulSet can get.
     pub largest_free_run: u64,
@@ -90,7 +90,7 @@ pub struct Holdfast {
     pub cluster: Name,
     /// The index of the last log entry that changed this object's rows.
     pub index: u64,
-    /// The term of the leader that wrote what agents have realised. That is in no row, so `index` does not order it.
+    /// The term of the leader that wrote the agents' reports. They are in no row, so `index` does not order them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
 }
@@ -99,16 +99,16 @@ pub struct Holdfast {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// What it is about.
+    /// The condition's type.
     #[serde(rename = "type")]
     pub kind: ConditionType,
     /// `True`, `False` or `Unknown`.
     pub status: &'static str,
     /// When the rows that the condition is about last changed.
     pub last_transition_time: String,
-    /// Why it has this status, for programs.
+    /// The machine-readable reason.
     pub reason: ConditionReason,
-    /// One line, for people.
+    /// A human-readable line.
     pub message: String,
 }
 
@@ -133,11 +133,11 @@ pub struct IpAddressState {
     pub ip_address: IpAddr,
     /// `Reserved` if it is held for an ordinal whose Pod does not use it, else `Allocated`.
     pub phase: &'static str,
-    /// Who holds it.
+    /// The holder.
     pub owner: Owner,
 }
 
-/// Who holds an address.
+/// The holder of an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Owner {
@@ -192,7 +192,7 @@ fn time(millis: Millis) -> String {
     time_of(i64::try_from(millis / 1000).unwrap_or(i64::MAX))
 }
 
-/// Seconds since the Unix epoch as Kubernetes writes a time. What lies beyond the calendar is written as its end.
+/// Formats seconds since the Unix epoch as a Kubernetes timestamp. Values out of range become the maximum.
 pub fn time_of(seconds: i64) -> String {
     Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }

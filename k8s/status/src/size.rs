@@ -53,7 +53,7 @@ pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, se
     Ok(false)
 }
 
-/// How many held addresses the list of a status lacks that Holdfast wrote, because it was cut to size.
+/// The number of held addresses that Holdfast omitted from a truncated status.
 pub fn left_out(status: &Value) -> u64 {
     let is_ours = status.get("holdfast").is_some_and(Value::is_object);
     let held = status.pointer("/usage/used").and_then(Value::as_u64).filter(|_| is_ours);

@@ -221,7 +221,7 @@ fn a_list_has_whole_objects_sorted_by_kind_and_name() {
 }
 
 #[test]
-fn applying_an_export_asks_for_what_is_recorded() {
+fn applying_an_export_requests_the_recorded_state() {
     let mut row = egress("web", true, vec![item("p", "", "1.1.1.1"), item("q", "2.2.2.5", "")]);
     row.uid = "12-34".into();
     row.created = CreationKey { seconds: 1_796_025_000, revision: 0, name: "web".into() };
@@ -330,7 +330,7 @@ fn a_pool_says_whether_it_is_exhausted() {
 }
 
 #[test]
-fn a_pool_says_why_it_is_not_in_force() {
+fn a_pool_says_why_it_is_not_in_effect() {
     let range = Range::new(ip("10.0.0.2"), ip("10.0.0.3")).expect("is a range");
     let overlap = Waiting::PoolOverlap { range, with: pool_id(PoolKind::IpPool, "x") };
     let status = small_pool(1, |row| {

@@ -15,20 +15,19 @@ use tokio::sync::watch;
 
 const ROOT: &str = "/apis/crd.antrea.io/v1beta1/";
 
-/// A request that was made.
+/// A request that the server has received.
 #[derive(Clone, Debug)]
 pub struct Made {
     /// The HTTP method.
     pub method: Method,
-    /// As in `egresses/web/status`; of Events the whole path.
+    /// For example `egresses/web/status`. For Events, the whole path.
     pub path: String,
     /// The JSON body, or null.
     pub body: Value,
-    /// The code of the answer.
+    /// The response's status code.
     pub code: u16,
 }
 
-/// The server.
 #[derive(Clone, Default)]
 pub struct Api(Arc<Shared>);
 
@@ -42,13 +41,13 @@ struct Shared {
 struct State {
     objects: BTreeMap<String, Value>,
     version: u64,
-    /// Answers to the next writes of an object. These writes are not done.
+    /// Injected responses to the next writes of an object. These writes are not applied.
     answers: VecDeque<(String, u16, Value)>,
     /// Objects whose spec cannot be written, and the code of each refusal.
     refused_specs: BTreeMap<String, u16>,
     /// A field of `status` that the CRD lacks.
     pruned: Option<&'static str>,
-    /// The codes of the next answers to lists.
+    /// The status codes of the next LIST responses.
     lists: VecDeque<u16>,
     /// Requests whose path contains the first text are answered by a proxy, with the code 404 and this body.
     proxied: Option<(String, String)>,
@@ -88,7 +87,7 @@ impl Api {
         Client::new(service, "default")
     }
 
-    /// Writes an object as somebody else would. Returns the result.
+    /// Writes an object as another client would, and returns the result.
     pub fn put(&self, path: &str, change: impl FnOnce(&mut Value)) -> Value {
         let mut state = self.0.state.lock();
         state.version += 1;
@@ -99,7 +98,7 @@ impl Api {
         object.clone()
     }
 
-    /// Somebody restores etcd to a state in which an object was like this, its version included.
+    /// Simulates an etcd restore: resets an object, including its `resourceVersion`.
     pub fn restore(&self, path: &str, object: Value) {
         self.0.state.lock().objects.insert(path.to_owned(), object);
     }
@@ -109,7 +108,6 @@ impl Api {
         self.0.state.lock().objects.get(path).cloned().unwrap_or_default()
     }
 
-    /// Somebody deletes an object.
     pub fn remove(&self, path: &str) {
         self.0.state.lock().objects.remove(path);
     }
@@ -134,12 +132,12 @@ impl Api {
         self.0.state.lock().pruned = field;
     }
 
-    /// Gives the next lists of a collection these codes.
+    /// Sets the status codes of the next LIST responses.
     pub fn answer_lists(&self, codes: &[u16]) {
         self.0.state.lock().lists.extend(codes);
     }
 
-    /// Lets a proxy answer all requests whose path contains a text, with the code 404 and this body.
+    /// Simulates a proxy that returns 404 with `body` for every path that contains `part`.
     pub fn hide(&self, part: &str, body: &str) {
         self.0.state.lock().proxied = Some((part.to_owned(), body.to_owned()));
     }
@@ -149,7 +147,6 @@ impl Api {
         self.0.state.lock().proxied = None;
     }
 
-    /// All requests made so far.
     pub fn made(&self) -> watch::Receiver<Vec<Made>> {
         self.0.made.subscribe()
     }
@@ -267,7 +264,7 @@ impl Api {
     }
 }
 
-/// Replaces a Lease, or creates it if the writer has seen none.
+/// Replaces a Lease, or creates it if the request has no `resourceVersion`.
 fn put_lease(state: &mut State, path: &str, body: &Value) -> (u16, Value) {
     let version = |lease: &Value| lease["metadata"]["resourceVersion"].clone();
     let there = state.objects.get(path).map(version).unwrap_or_default();
@@ -281,7 +278,7 @@ fn put_lease(state: &mut State, path: &str, body: &Value) -> (u16, Value) {
     (if there.is_null() { 201 } else { 200 }, lease)
 }
 
-/// Makes a writer own all fields of a part.
+/// Records `manager` as the owner of all fields of `part` in `managedFields`.
 pub fn sign(object: &mut Value, manager: &str, part: &str) {
     let subresource = if part == "status" { "status" } else { "" };
     let fields: Vec<String> = object[part].as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect();
@@ -311,7 +308,7 @@ fn in_text((code, answer): (u16, Value)) -> (u16, String) {
     (code, answer.to_string())
 }
 
-/// What kube-apiserver answers if an object does not exist.
+/// The response of kube-apiserver for a missing object.
 fn not_found(path: &str) -> (u16, Value) {
     let segments: Vec<&str> = path.split('/').collect();
     let [.., resource, name] = segments[..] else { return failure(404, &Value::Null) };

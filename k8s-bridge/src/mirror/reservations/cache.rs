@@ -18,12 +18,12 @@ pub type Views = BTreeMap<Key, Arc<View>>;
 pub struct ReservationCache(Mutex<Option<Views>>);
 
 impl ReservationCache {
-    /// All of them. `None` while they are not known, because the API server has not listed them.
+    /// `None` until the initial list is complete.
     pub fn all(&self) -> MutexGuard<'_, Option<Views>> {
         self.0.lock()
     }
 
-    /// Notes a version: one that the watch has shown, or the answer to a request. The newer of two counts.
+    /// Stores a version from the watch or from a response, unless a newer one is cached.
     pub fn put(&self, key: Key, view: Arc<View>) {
         let mut all = self.all();
         let Some(views) = all.as_mut() else { return };

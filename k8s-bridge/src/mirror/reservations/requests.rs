@@ -25,7 +25,7 @@ pub fn resource() -> ApiResource {
     ApiResource::from_gvk_with_plural(&kind, "reservations")
 }
 
-/// Requests for the Reservations of all Namespaces.
+/// The API of Reservations, across all Namespaces.
 pub fn all(client: &Client) -> Api<DynamicObject> {
     Api::all_with(client.clone(), &resource())
 }

@@ -202,7 +202,7 @@ async fn a_reservation_is_created_follows_and_goes_with_its_stateful_set() {
 }
 
 #[tokio::test]
-async fn one_that_is_kept_after_its_stateful_set_has_no_owner_and_says_until_when() {
+async fn a_reservation_retained_after_its_stateful_set_has_no_owner_and_reports_its_expiry() {
     let mut fixture = granted("1h").await;
     assert_eq!(fixture.api.get(PATH)["metadata"]["ownerReferences"], json!([]));
     fixture.apply(vec![set_is_gone(), pod_is_gone()]);
@@ -259,7 +259,7 @@ async fn a_new_leader_writes_nothing_and_what_others_change_is_restored() {
 }
 
 #[tokio::test]
-async fn one_that_the_ledger_does_not_have_is_deleted() {
+async fn a_reservation_that_the_ledger_does_not_have_is_deleted() {
     let api = Api::new();
     api.put(PATH, |there| {
         *there = json!({"metadata": {"name": "pg", "namespace": "db", "uid": "v"}, "madeBy": "holdfast"});
@@ -270,7 +270,7 @@ async fn one_that_the_ledger_does_not_have_is_deleted() {
 }
 
 #[tokio::test]
-async fn one_of_a_stateful_set_that_names_no_pools_any_more_goes_with_the_last_address() {
+async fn a_reservation_without_pools_is_deleted_with_its_last_address() {
     let mut fixture = granted("release").await;
     let mut object = stateful_set(1, "release");
     object["spec"]["template"] = json!({});
@@ -283,7 +283,7 @@ async fn one_of_a_stateful_set_that_names_no_pools_any_more_goes_with_the_last_a
 }
 
 #[tokio::test]
-async fn a_stateful_set_that_was_never_accepted_has_one_that_says_why() {
+async fn a_stateful_set_that_was_never_accepted_has_a_reservation_with_the_reason() {
     let mut fixture = Fixture::new(Api::new(), InMemory::new());
     let (_, live) =
         StatefulSets::keep(serde_json::from_value(stateful_set(1, "never")).expect("is one")).expect("is kept");
@@ -308,7 +308,7 @@ async fn a_stateful_set_that_was_never_accepted_has_one_that_says_why() {
 }
 
 #[tokio::test]
-async fn failures_are_repeated() {
+async fn failed_writes_are_retried() {
     let fixture = Fixture::new(Api::new(), InMemory::new());
     fixture.api.fail_next(PATH, 500, Value::Null);
     let mut fixture = fixture;
@@ -320,7 +320,7 @@ async fn failures_are_repeated() {
 }
 
 #[tokio::test]
-async fn without_the_definition_the_bridge_says_so_until_it_is_there() {
+async fn a_missing_crd_is_reported_until_it_is_installed() {
     let (api, ledger) = (Api::new(), InMemory::new());
     api.hide("/reservations", "404 page not found");
     let mut fixture = Fixture::new(api, ledger.clone());

@@ -10,22 +10,18 @@ use serde_json::Value;
 /// One version of a Reservation that the API server has.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Its UID.
     pub uid: Name,
-    /// Its version.
     pub resource_version: Name,
-    /// Its `metadata.generation`.
     pub generation: i64,
     /// The UIDs of its owners.
     pub owners: Vec<Name>,
     /// Its status. It is null before the first one is written.
     pub status: Value,
-    /// Who wrote what.
     pub managers: Vec<Manager>,
 }
 
 impl View {
-    /// What is kept of an object, and the key of the StatefulSet that it is about.
+    /// Reduces an object to its cached form, keyed by its StatefulSet.
     pub fn of(mut object: DynamicObject) -> (Key, View) {
         let text = |text: Option<String>| Name::from(text.unwrap_or_default());
         let key = Key {

@@ -18,28 +18,26 @@ use crate::ledger::Ledger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
 
-/// Who owns a Reservation. It is deleted together with its owner.
+/// The owner reference of a Reservation, which is garbage-collected with its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// The StatefulSet with this UID.
     StatefulSet(Name),
-    /// Nobody: something is kept after the StatefulSet, and the Reservation says until when.
+    /// None: addresses are retained after the StatefulSet's deletion, and the Reservation says until when.
     Nobody,
-    /// Whoever owns it now. The StatefulSet is gone, and nothing is kept for a time. So the garbage collector may
-    /// delete the Reservation, and it is not created again.
+    /// The current owner. The StatefulSet is gone and nothing is retained, so the garbage collector may delete the
+    /// Reservation, and it is not created again.
     AsItIs,
 }
 
-/// A Reservation as it should be, without what is completed from the object.
+/// The desired Reservation, before it is completed from the live object.
 #[derive(Debug)]
 pub struct Wanted {
-    /// Who owns it.
     pub owner: Owner,
-    /// Its status.
     pub status: Value,
 }
 
-/// What Antrea's agents know of a StatefulSet's addresses is not known yet.
+/// It is not known yet whether the pool's status lists the StatefulSet's addresses for Antrea's agents.
 #[derive(Debug)]
 pub struct NotKnown;
 
@@ -119,7 +117,7 @@ fn is_beside_antrea(rows: &Rows) -> bool {
     rows.tables().adoption().is_some_and(|adoption| adoption.mode == Mode::Antrea)
 }
 
-/// Whether there is anything to show. The ledger keeps the row of a StatefulSet that names no pools any more.
+/// The ledger keeps the row of a StatefulSet that no longer names pools, so a row alone is not enough.
 fn is_shown(rows: &Rows, id: &StatefulSetId, row: &ReservationRow) -> bool {
     let names_pools = row.spec.as_ref().is_some_and(|spec| !spec.pools.is_empty());
     row.source == Source::Kubernetes && (names_pools || !rows.holdings_from(id, 0, 1).is_empty())

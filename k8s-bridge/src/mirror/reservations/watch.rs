@@ -20,13 +20,11 @@ use super::view::View;
 use super::writer::Reservations;
 use crate::ledger::Ledger;
 
-/// Objects on one page of a list.
 const PAGE: u32 = 500;
-/// What to do if the API server has no such kind.
 const UNDEFINED: &str = "the Reservation CRD is not installed; apply deploy/crds/holdfast.dev";
 
 impl<L: Ledger> Reservations<L> {
-    /// Follows them until the future is dropped.
+    /// Watches Reservations until the future is dropped.
     pub(super) async fn follow(&self) {
         let absence_check = AbsenceCheck::Discovery(requests::resource());
         let mut resource = OptionalResource::new(requests::all(&self.objects.client), None, absence_check);
@@ -84,7 +82,7 @@ impl<L: Ledger> Reservations<L> {
         }
     }
 
-    /// A list is complete. Every Reservation is looked at, and every StatefulSet that should have one.
+    /// Queues every listed Reservation, and every StatefulSet that should have one.
     fn listed(&self, listed: Views) {
         info!(objects = listed.len(), "listed Reservations");
         self.feedback.report.change(|state| state.reservations_not_shown = None);
@@ -101,7 +99,7 @@ impl<L: Ledger> Reservations<L> {
         self.queues.reservations.add_all(recorded);
     }
 
-    /// Notes why there are no Reservations. The log has each reason once.
+    /// Reports why Reservations cannot be watched. Each reason is logged once.
     fn not_shown(&self, why: &str) {
         let before = self.feedback.report.change(|state| state.reservations_not_shown.replace(why.to_owned()));
         if before.as_deref() != Some(why) {

@@ -19,7 +19,7 @@ use crate::mirror::requests::Failure;
 use crate::requests::RateLimit;
 use crate::watch::{Objects, WorkQueues};
 
-/// The most requests a second, and at once after a rest.
+/// The rate limit in requests per second, and also the burst.
 const RATE: u64 = 50;
 
 /// Keeps a Reservation for each StatefulSet that has one, during one leader session.
@@ -33,7 +33,6 @@ pub struct Reservations<L> {
 }
 
 impl<L: Ledger> Reservations<L> {
-    /// Nothing is written before [`Reservations::run`].
     pub fn new(
         ledger: TermLedger<L>,
         objects: Arc<Objects>,
@@ -57,7 +56,7 @@ impl<L: Ledger> Reservations<L> {
                     Ok(()) => self.queues.reservations.succeeded(&key),
                     Err(failure) => self.failed(key, failure),
                 }
-                // Most passes wait for nothing, and a new leader looks at all Reservations.
+                // Most passes never block, and a new leader checks all Reservations.
                 yield_now().await;
             }
         }
@@ -71,12 +70,12 @@ impl<L: Ledger> Reservations<L> {
                 return self.queues.reservations.add_after(key, after);
             }
         }
-        // Otherwise the object has changed or is gone. The watch shows that, and the pause gives it time.
+        // Otherwise the object has changed or is gone. The backoff gives the watch time to report that.
         self.queues.reservations.retry(key);
     }
 
     async fn pass(&self, key: &Key) -> Result<(), Failure> {
-        // Until the first list is complete, nobody knows what is there. Then all are queued.
+        // The current state is unknown until the initial list is complete. Then all Reservations are queued.
         let there = match &*self.shown.all() {
             Some(views) => views.get(key).cloned(),
             None => return Ok(()),
@@ -104,7 +103,7 @@ impl<L: Ledger> Reservations<L> {
         }
     }
 
-    /// Makes an object show what it should. It is created if it is not there.
+    /// Creates or updates a Reservation.
     async fn show(&self, key: &Key, wanted: Wanted, there: Option<Arc<View>>) -> Result<(), Failure> {
         let Wanted { owner, mut status } = wanted;
         let client = &self.objects.client;
@@ -118,7 +117,7 @@ impl<L: Ledger> Reservations<L> {
             (None, Some(owner)) => {
                 let namespace = self.objects.cache.namespace(&key.namespace);
                 if namespace.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some()) {
-                    // It takes nothing new, or no watch has shown it yet.
+                    // The Namespace is terminating, or is not cached yet.
                     return Err(Failure::Outdated);
                 }
                 self.take_turn().await;
@@ -143,7 +142,6 @@ impl<L: Ledger> Reservations<L> {
         view
     }
 
-    /// Waits until the next request may be sent.
     async fn take_turn(&self) {
         sleep_until(self.budget.take(Instant::now())).await;
     }

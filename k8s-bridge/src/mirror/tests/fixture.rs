@@ -192,7 +192,7 @@ pub fn node(name: &str) -> Action {
     asked(Kind::Node, &node)
 }
 
-/// What an object asks of the ledger.
+/// The ledger action of an object.
 pub fn asked(kind: Kind, object: &Value) -> Action {
     let object = Object::from_value(kind, object).expect("can be read");
     translate::translate(&object, None).expect("is right").action.expect("asks for something")

@@ -38,7 +38,7 @@ fn on(node: &str) -> Realised {
     Realised::On(node.into())
 }
 
-/// The Egress once every task rests. The clock is stopped, and goes on only then.
+/// The Egress once all tasks are idle. The clock is paused, and advances only then.
 async fn at_rest(fixture: &Fixture) -> Value {
     tokio::time::sleep(Duration::from_secs(5)).await;
     fixture.api.get(WEB)
@@ -112,7 +112,7 @@ async fn a_new_leader_writes_only_what_differs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_former_leader_leaves_the_status_of_a_later_term_alone() {
+async fn a_deposed_leader_leaves_the_status_of_a_later_term_alone() {
     let mut fixture = placed();
     fixture.start_with_gateway(1);
     publish(&fixture, 1, on("n"));
@@ -157,7 +157,7 @@ async fn a_number_of_pods_that_an_older_crd_prunes_is_written_once() {
 }
 
 #[tokio::test]
-async fn an_export_does_not_claim_that_a_decision_is_realised() {
+async fn an_export_does_not_claim_that_an_assigned_ip_is_hosted() {
     let fixture = placed();
     let session = Session { boot: "boot".into(), lease: 3_000, state: SessionState::Active };
     let sessions = vec![("n".into(), Some(session))];

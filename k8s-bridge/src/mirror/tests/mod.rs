@@ -78,7 +78,7 @@ async fn a_status_that_etcd_has_lost_is_written_again() {
 }
 
 #[tokio::test]
-async fn a_newer_status_is_left_alone_unless_another_group_wrote_it() {
+async fn a_newer_status_is_left_alone_unless_another_cluster_wrote_it() {
     let mut fixture = quiescent().await;
     let newer = |cluster: &'static str| {
         move |there: &mut Value| {

@@ -110,7 +110,7 @@ async fn the_use_of_addresses_is_held_back_and_a_reservation_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_statuses_keep_to_the_budget_and_small_ones_pass_large_ones() {
+async fn all_statuses_keep_to_the_rate_limit_and_small_ones_pass_large_ones() {
     const POOLS: usize = 12;
     let mut fixture = reserved(POOLS).await;
     let external = json!({
@@ -192,7 +192,7 @@ async fn a_first_reservation_is_never_held_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenant_that_is_paced_cannot_fill_etcd_and_delays_itself_alone() {
+async fn a_rate_limited_tenant_cannot_fill_etcd_and_delays_only_itself() {
     const SECONDS: u64 = 150;
     let mut fixture = Fixture::new();
     fixture.pace_tenants = true;

@@ -33,7 +33,7 @@ fn key() -> Key {
     Key::pod(&"db".into(), &"web".into())
 }
 
-/// Asks the API server for the Pods that may be gone.
+/// Runs the pending deletion checks.
 async fn prove(fixture: &Fixture) {
     let unproven = fixture.reconciler.unproven.of(Lane::Addresses);
     if unproven.due() > 0 {
@@ -210,7 +210,7 @@ fn importing() -> Fixture {
 }
 
 #[tokio::test]
-async fn what_a_fence_frees_is_not_imported_again() {
+async fn an_address_freed_by_a_fence_is_not_imported_again() {
     let fixture = importing();
     let mut pod = web("first", "Running");
     pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");

@@ -33,7 +33,7 @@ async fn restored(listed: &[Listed]) -> InMemory {
     ledger
 }
 
-/// The error is what the report says of an adoption that waits.
+/// If adoption is blocked, returns the reported reason.
 async fn adopt(ledger: &InMemory, listed: &[Listed]) -> Result<(), String> {
     let objects = Arc::new(Objects::new(Api::new().client()));
     for (key, live) in listed {
@@ -103,7 +103,7 @@ fn web() -> Listed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ranges_come_into_force_with_the_pods_that_run_in_them() {
+async fn ranges_take_effect_with_the_pods_that_run_in_them() {
     let (old, new) = ("10.0.0.10 p Pod db/old", "10.0.0.30 p Pod db/new");
     let heir = || [pool("q", 10, &[(10, of_pod("heir"))]), pod("heir", 10)].to_vec();
     for (now, expected) in [
@@ -124,7 +124,7 @@ async fn ranges_come_into_force_with_the_pods_that_run_in_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_adoption_waits_with_a_reason_for_a_range_that_cannot_come_into_force() {
+async fn adoption_waits_with_a_reason_for_a_range_that_cannot_take_effect() {
     let ledger = restored(&[pool("p", 10, &[])]).await;
     let why = adopt(&ledger, &[pool("p", 10, &[]), pool("q", 15, &[]), pod("new", 22)]).await.expect_err("it waits");
     assert!(why.starts_with("10.0.0.22 is in use but cannot be imported"), "{why}");
@@ -177,7 +177,7 @@ fn egresses(egresses: &[(&str, u8, &str)]) -> Vec<Listed> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_egress_keeps_the_address_that_a_node_carries() {
+async fn an_egress_keeps_the_ip_that_a_node_hosts() {
     let ledger = restored(&egresses(&[("a", 10, "m"), ("b", 11, "m"), ("c", 12, "m")])).await;
     adopt(&ledger, &egresses(&[("a", 11, "n"), ("b", 15, "n"), ("c", 12, "n")])).await.expect("it adopts");
     assert_eq!(grants(&ledger), ["10.0.0.11 x Egress a", "10.0.0.12 x Egress c", "10.0.0.15 x Egress b"]);
