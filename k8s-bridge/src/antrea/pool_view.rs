@@ -133,7 +133,7 @@ impl PoolView {
                 Some(Ownership::Ours) => continue,
                 _ if is_displaced => Lacking::Taken(*address),
                 Some(Ownership::Others) => Lacking::Taken(*address),
-                // Agents refuse every allocation from a pool whose list has an address that their allocator cannot give.
+                // Agents refuse every allocation from a pool whose list has an address outside their ranges.
                 None if !self.usable.iter().any(|range| range.contains(*address)) => Lacking::Outside(*address),
                 None | Some(Ownership::Released) => Lacking::Unwritten,
             };

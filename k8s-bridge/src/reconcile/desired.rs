@@ -208,7 +208,7 @@ impl<L: Ledger> Reconciler<L> {
     }
 
     /// Whether a Pod holds addresses although it is being deleted and its Node is fenced. No kubelet is left to finish
-    /// the deletion, and its replacement may need the same address. Attachments still keep the addresses until they end.
+    /// the deletion, and its replacement may need the same address. Attachments keep the addresses until they end.
     fn is_fenced_off(&self, key: &Key, live: &Live) -> bool {
         self.ends_on_fenced_node(live)
             && !self.ledger.read(|ledger| ledger.is_bound(&live.uid))

@@ -57,7 +57,7 @@ impl<L: Ledger> Reconciler<L> {
         (!items.is_empty() && !self.ends_on_fenced_node(live)).then_some(Action::Adopt(Adopt::Held(items)))
     }
 
-    /// Queues all Pods once the ledger has a pool that imports, and again when its ranges or the cluster version change.
+    /// Queues all Pods once the ledger has an importing pool, and again when its ranges or the cluster version change.
     pub(super) fn import_into(&self, key: &Key, pool: &Live) {
         if !imports(pool) {
             return self.importing.remove(key);

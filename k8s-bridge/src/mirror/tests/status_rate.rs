@@ -153,7 +153,7 @@ async fn all_statuses_keep_to_the_rate_limit_and_small_ones_pass_large_ones() {
     }
 }
 
-/// Somebody in the Namespace `loop` makes ten StatefulSets a second, and deletes them again. Returns the bytes of status
+/// A user in the Namespace `loop` makes ten StatefulSets a second, and deletes them again. Returns the bytes of status
 /// that are written meanwhile.
 async fn make_sets_in_a_loop(fixture: &Fixture, seconds: u64) -> u64 {
     let before = fixture.feedback.report.state().status_bytes;
