@@ -12,15 +12,15 @@ use holdfast_statemachine::Name;
 
 use crate::ports::PortBlocks;
 
-/// The available addresses of each Egress in their order.
+/// The available egress IPs of each Egress, in order.
 pub type Sources = HashMap<Name, Vec<Exit>>;
 
-/// An Egress address, and the Node by which its traffic leaves.
+/// An egress IP and its Egress Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     pub address: IpAddr,
     pub node: Name,
-    /// Whether that Node hosts it already.
+    /// Whether that Node already hosts the IP.
     pub realised: bool,
     /// The ports for connections beyond a Pod's block. With 0, the Egress keeps its source ports.
     pub shared_block: u32,
@@ -29,13 +29,13 @@ pub struct Exit {
 #[derive(Default)]
 pub struct Balancer {
     pub sources: Sources,
-    /// Those other than the default.
+    /// The balance mode of each Egress that does not use the default.
     pub balances: HashMap<Name, Balance>,
-    /// By Node.
+    /// The zone of each Node.
     pub zones: HashMap<Name, Name>,
-    /// The Nodes whose agents keep all source ports.
+    /// The Nodes whose agents preserve all source ports.
     pub keeping_nodes: HashSet<Name>,
-    /// By Egress address. Static Egresses that share an address thus share its ports.
+    /// The Pods of each egress IP. Static Egresses that share an IP thus share its ports.
     users: HashMap<IpAddr, Users>,
 }
 
@@ -45,15 +45,15 @@ struct Users {
     blocks: PortBlocks,
 }
 
-/// A Pod IP that needs an address of an Egress.
+/// A Pod IP that needs an egress IP.
 #[derive(Clone, Copy)]
 pub struct Demand<'a> {
     pub egress: &'a Name,
     pub pod: IpAddr,
     pub node: &'a Name,
-    /// The address that it has had so far.
+    /// The Pod's current egress IP.
     pub source: Option<IpAddr>,
-    /// Whether it gives that up for an address with fewer Pods.
+    /// Whether the Pod may move to an egress IP with fewer Pods.
     pub may_move: bool,
 }
 
@@ -85,8 +85,8 @@ impl Balancer {
         Some(if returns || evens { best } else { own })
     }
 
-    /// Counts a Pod as a user of an address, and gives it the block that it had before if that is free, or else
-    /// another. Returns the Pod that has lost half of its block for that.
+    /// Adds a Pod to an egress IP, with its previous port block if that is free. Returns the Pod whose block was halved
+    /// to make room.
     pub fn join(&mut self, source: IpAddr, pod: IpAddr, former_block: u32) -> Option<IpAddr> {
         let Users { count, blocks } = self.users.entry(source).or_default();
         *count += 1;
@@ -102,7 +102,7 @@ impl Balancer {
         }
     }
 
-    /// 0 if the Pod has none.
+    /// Returns 0 if the Pod has no block.
     pub fn block(&self, source: IpAddr, pod: IpAddr) -> u32 {
         self.users.get(&source).and_then(|it| it.blocks.of(pod)).unwrap_or(0)
     }

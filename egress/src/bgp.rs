@@ -53,8 +53,8 @@ impl Bgp {
         self.sent.remove(node);
     }
 
-    /// Takes the sessions out of a report, because a router that flaps is no reason to assign all addresses again.
-    /// Returns whether the Node's routed pools have changed.
+    /// Removes the BGP sessions from a report, so that a flapping router does not trigger a reassignment. Returns
+    /// whether the Node's routed pools have changed.
     pub fn handle_report(&mut self, node: &Name, health: &mut v1::NodeHealth) -> bool {
         if health.bgp_peers.is_empty() {
             self.peers.remove(node);
@@ -105,7 +105,7 @@ impl Bgp {
         true
     }
 
-    /// By policy, the Nodes whose speaker leaves a router to another daemon.
+    /// The Nodes whose speaker yields a router to another BGP daemon, by BGPPolicy.
     pub fn find_conflicts(&self) -> BTreeMap<Name, BTreeSet<Name>> {
         let mut conflicts = BTreeMap::<_, BTreeSet<_>>::new();
         for (node, _) in self.peers.iter().filter(|(_, peers)| peers.iter().any(|it| it.has_other_daemon)) {
@@ -127,7 +127,7 @@ impl Bgp {
         }
     }
 
-    /// Adds to each path that leaves from a routed IP how that IP is advertised.
+    /// Adds the BGP state to each path that uses a routed IP.
     pub fn explain(&self, mut pod: v1::PodEgress, decided: &Placements) -> v1::PodEgress {
         for path in &mut pod.paths {
             let node = path.egress_node.as_str();
@@ -148,7 +148,7 @@ impl Bgp {
     }
 }
 
-/// A replica that does not lead knows of no sessions.
+/// Resets the gauges, because only the leader knows the BGP sessions.
 impl Drop for Bgp {
     fn drop(&mut self) {
         self.metrics.count_bgp_peers(0, 0);

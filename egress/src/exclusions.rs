@@ -1,6 +1,6 @@
 //! Computes the pools from which each Node is excluded: those that it cannot serve, or all while it is cordoned.
 //!
-//! An exclusion never leaves a pool without Nodes. An Egress IP is no worse off on a faulty Node than on none, and its
+//! An exclusion never leaves a pool without Nodes. An egress IP is no worse off on a faulty Node than on none, and its
 //! status reports the fault. The exception is an agent that lacks a feature which the pool needs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Place, Placements, Pool};
 
-/// The rows that the ledger should have otherwise.
+/// The exclusion rows that differ from the ledger's.
 pub fn changes(
     decided: &Placements,
     agents: &BTreeMap<Name, Agent>,
@@ -82,7 +82,7 @@ fn excluded<'a>(
     let (needed, slots) = (needed.count(), others.iter().flat_map(room));
     let slots: Vec<_> = slots.take(needed).collect();
     if slots.len() == needed {
-        // The next pool must not count on the same room.
+        // The next pool must not count the same capacity.
         for node in slots {
             *loads.entry(node).or_default() += 1;
         }

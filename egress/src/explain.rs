@@ -20,7 +20,7 @@ use crate::routes::{Routes, too_old};
 use crate::status::AddressStates;
 use crate::traffic::Traffic;
 
-/// What the leader knows.
+/// The leader's state that an explanation needs.
 pub struct Explainer<'a> {
     pub cluster: &'a Cluster,
     pub decided: &'a Placements,
@@ -174,7 +174,7 @@ impl Explainer<'_> {
         format!("Node {node} has not confirmed its rule for this Pod, which may leave with the Node's IP{cause}.")
     }
 
-    /// An outage is in the verdict already.
+    /// Skips outages, which the verdict already mentions.
     fn list_warnings(&self, node: &Name, source: IpAddr, destination: Option<IpAddr>) -> impl Iterator<Item = String> {
         let faults = self
             .traffic
@@ -186,7 +186,7 @@ impl Explainer<'_> {
         faults.map(|it| it.message.clone()).chain(peer)
     }
 
-    /// A sentence on how the address was chosen, after a space. It is empty for the default.
+    /// A sentence on how the egress IP was chosen, with a leading space. Empty for the default mode.
     fn balance(&self, egress: &Name, node: &str, egress_node: &str) -> String {
         let zone = |node: &str| self.decided.nodes.get(node).and_then(Host::zone);
         match (self.decided.steering.get(egress).map(|it| it.balance).unwrap_or_default(), zone(node)) {
@@ -204,7 +204,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Why no Egress applies to a destination. The agent's `Plan::internal` has the same networks.
+    /// The reason why no Egress applies to a destination. The agent's `Plan::internal` has the same networks.
     fn exemption(&self, node: &str, pod: IpAddr, to: IpAddr) -> Option<String> {
         let is_on_link = match to {
             IpAddr::V4(to) => to.is_link_local() || to >= Ipv4Addr::new(224, 0, 0, 0),

@@ -13,10 +13,10 @@ use crate::lease::Agent;
 use crate::placements::{Place, Placements, Pool};
 use crate::sessions::AddressState;
 
-/// The most Nodes that a status names.
+/// The most Nodes listed in a status message.
 const NAMED_MAX: usize = 3;
 
-/// What agents of an earlier release lack.
+/// A feature that older agents lack.
 #[derive(Clone, Copy, Debug)]
 pub enum Feature {
     RoutedIps,
@@ -60,7 +60,7 @@ impl Needs {
         has_health: impl Fn(&Name) -> bool,
     ) -> BTreeSet<&'a Name> {
         let Some(feature) = self.0.get(&pool.name) else { return BTreeSet::new() };
-        // That a pool is routed is the word of one Node, which must not take an IP from a Node on which it works.
+        // Only one Node may have reported the pool as routed. That must not move an IP off a Node where it works.
         let of_pool = decided.addresses.iter().filter(|it| it.pool.as_ref() == Some(&pool.name));
         let hosts: BTreeSet<&Name> = of_pool
             .filter_map(|it| match (&it.place, feature) {
@@ -79,7 +79,7 @@ impl Needs {
         barred.map(|(node, _)| node).collect()
     }
 
-    /// Names the old agents in the state of each address that has no Node, or is stuck on one of theirs.
+    /// Adds the old agents' Nodes to the state of each IP that is unplaced, or blocked on one of them.
     pub fn explain(&self, decided: &Placements, agents: &BTreeMap<Name, Agent>, states: &mut [AddressState]) {
         for (pool, feature, nodes) in self.old_agents(decided, agents) {
             let mut named: Vec<String> = nodes.iter().take(NAMED_MAX).map(ToString::to_string).collect();

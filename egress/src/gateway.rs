@@ -1,4 +1,4 @@
-//! What a replica's gateway keeps over all Raft terms.
+//! The gateway state that outlives a Raft term.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Gateway {
         Gateway { options, view, pulses, metrics, coordinating, failover_blocker }
     }
 
-    /// Notes that the caller's runtime reads an agent's stream. While it is behind, no agent is declared lost.
+    /// Registers the caller's runtime as a reader of agent streams. While it lags, no agent is declared lost.
     pub fn note_stream(&self) {
         self.pulses.watch_current();
     }
@@ -40,7 +40,7 @@ impl Gateway {
         self.metrics.register(registry);
     }
 
-    /// Why no egress IP could fail over now, with the remedy. Only the leader knows.
+    /// The reason why no egress IP could fail over now, with the remedy. Only set on the leader.
     pub fn failover_blocker(&self) -> Option<String> {
         self.failover_blocker.borrow().clone()
     }

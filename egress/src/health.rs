@@ -12,7 +12,7 @@ const SILENCE: Duration = Duration::from_millis(1_500);
 /// Missed probes count against the tunnel once the agents at both ends have reported for this long.
 const SETTLING: Duration = Duration::from_secs(4);
 
-/// How many Nodes must agree before another Node loses its IPs by their word.
+/// How many Nodes must confirm a fault before another Node loses its IPs.
 const AGREEING_MIN: usize = 2;
 
 struct Report {
@@ -21,27 +21,27 @@ struct Report {
     /// When the next report is overdue.
     expires: Instant,
     steady_since: Instant,
-    /// Since when the reports have listed each of `health.unreached`.
+    /// The time at which each peer in `health.unreached` was first reported.
     listed: HashMap<String, Instant>,
 }
 
-/// An agent of an earlier release reports nothing, and answers no probes.
+/// The latest health report of each Node. Older agents send none, and answer no probes.
 #[derive(Default)]
 pub struct Health {
     reports: HashMap<Name, Report>,
-    /// For each pool, the Nodes in whose subnets it is.
+    /// For each pool, the Nodes that have it on a local subnet.
     on_lan: HashMap<String, Lan>,
 }
 
 #[derive(Default)]
 struct Lan {
     nodes: BTreeSet<Name>,
-    /// Whether enough Nodes have agreed. That lasts while one of them is left.
+    /// Set once enough Nodes agree, and kept while any of them remains.
     is_confirmed: bool,
 }
 
 impl Health {
-    /// Returns whether it says anything new. `idle`: for how long the agent may be idle now.
+    /// Returns whether the report differs from the last one. `idle` is the agent's idle interval.
     pub fn handle_report(&mut self, node: &Name, health: v1::NodeHealth, idle: Duration, now: Instant) -> bool {
         let before = self.reports.remove(node);
         let steady_since = before.as_ref().filter(|it| now < it.expires).map_or(now, |it| it.steady_since);
@@ -74,19 +74,19 @@ impl Health {
         self.reports.get(node).map(|it| &it.health)
     }
 
-    /// Whether any report has something whose effect depends on the time, or on the Pods.
+    /// Whether any Node reports a fault. Their effects depend on the time and on the Pods.
     pub fn has_faults(&self) -> bool {
         self.faulty().next().is_some()
     }
 
-    /// The Nodes whose own Pods may have no way out.
+    /// The Nodes whose Pods may be unable to reach an Egress Node.
     pub fn faulty(&self) -> impl Iterator<Item = &Name> {
         let is_well =
             |it: &v1::NodeHealth| it.unreached.is_empty() && it.ipv4_fault.is_empty() && it.ipv6_fault.is_empty();
         self.reports.iter().filter(move |(_, it)| !is_well(&it.health)).map(|(node, _)| node)
     }
 
-    /// The Nodes that a Node does not reach through the tunnel, although their agents run.
+    /// The peers that a Node cannot reach through the tunnel, although their agents are running.
     pub fn unreached(&self, node: &str, now: Instant) -> Vec<&str> {
         let steady =
             |node: &str| self.reports.get(node).filter(|it| (it.steady_since + SETTLING..it.expires).contains(&now));
@@ -99,8 +99,8 @@ impl Health {
         own.health.unreached.iter().map(String::as_str).filter(ran_meanwhile).collect()
     }
 
-    /// The Nodes for which [`Health::why_cut_off`] has a reason, by the Egress Node that they do not reach. Those under
-    /// `None` have a fault of their own.
+    /// The Nodes for which [`Health::why_cut_off`] finds a fault, by the Egress Node that they cannot reach. The key
+    /// `None` lists the Nodes with a local fault.
     pub fn cut_off(&self, now: Instant) -> HashMap<Option<&str>, BTreeSet<&Name>> {
         let mut all = HashMap::<_, BTreeSet<_>>::new();
         for node in self.faulty() {
@@ -121,7 +121,7 @@ impl Health {
         self.faulty().filter(|node| self.is_isolated(node, now)).cloned().collect()
     }
 
-    /// Why a Node cannot serve a pool.
+    /// The reason why a Node cannot serve a pool.
     pub fn why_unfit(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
         let on_lan = self.conflicting_lan(node, pool).filter(|lan| lan.is_confirmed);
         let unserved = self.of(node)?.unserved_pools.get(pool).cloned().or_else(|| on_lan.map(lan_conflict));
@@ -130,13 +130,14 @@ impl Health {
         })
     }
 
-    /// The LAN that has a pool which this Node would advertise as routes. Its hosts would not find such an IP.
+    /// The LAN that contains a pool which this Node would advertise by BGP. Hosts on that LAN could not resolve such an
+    /// IP.
     fn conflicting_lan(&self, node: &str, pool: &str) -> Option<&Lan> {
         self.of(node)?.routed_pools.iter().find(|it| *it == pool)?;
         self.on_lan.get(pool)
     }
 
-    /// Why the traffic of a Node's Pods does not get to an Egress IP.
+    /// The reason why a Node's Pods cannot reach an egress IP.
     pub fn why_cut_off(&self, node: &str, address: IpAddr, egress_node: &str, now: Instant) -> Option<String> {
         let health = self.of(node)?;
         let fault =
@@ -153,7 +154,7 @@ impl Health {
         format!("the tunnel does not reach {named}: open {port} (--tunnel-port) between the Nodes")
     }
 
-    /// All that an operator should correct on a Node.
+    /// The Node's problems that an operator should fix.
     pub fn warnings(&self, node: &str, now: Instant) -> Vec<String> {
         let Some(health) = self.of(node) else { return Vec::new() };
         let unserved = health.unserved_pools.iter();

@@ -13,7 +13,7 @@ use super::options::GatewayOptions;
 /// The longest time between two heartbeats of an idle agent.
 pub const IDLE: Duration = Duration::from_secs(10);
 
-/// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its farewell.
+/// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its shutdown ack.
 const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Exporting many connections may take longer than a short lease.
@@ -23,82 +23,82 @@ pub fn millis(duration: Duration) -> Millis {
     duration.as_millis().try_into().unwrap_or(Millis::MAX)
 }
 
-/// For how long the leader takes a lease for running. The margin covers clocks that run 4 % apart.
+/// The lease duration plus the leader's safety margin, which covers 4 % of clock drift.
 pub fn with_margin(lease: Duration) -> Duration {
     lease + (lease / 25).max((lease / 6).min(Duration::from_millis(500)))
 }
 
-/// Which machine an agent runs on, and in which boot.
+/// The machine ID and boot ID of an agent.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Identity {
     pub machine: Name,
     pub boot: Name,
 }
 
-/// An agent that is not awake holds no IP and no lease that is longer than the usual one.
+/// An agent that is not awake holds no IP, and no lease longer than the regular one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Activity {
     Awake,
-    /// It is lost only after two idle periods.
+    /// The agent is lost only after two idle intervals.
     Idle,
-    /// It was idle, and has one lease to report.
+    /// The agent was idle, and must send a heartbeat within one lease.
     Called,
 }
 
 #[derive(Clone, Debug)]
 pub struct Agent {
-    /// The session as the ledger should have it, as it has it, and as an entry on its way has it.
+    /// The session as desired, as recorded in the ledger, and as in the pending proposal.
     pub wanted: Option<Session>,
     pub recorded: Option<Session>,
     pub proposed: Option<Session>,
-    /// By this time every lease of the Node has ended.
+    /// The time by which every lease of the Node has ended.
     pub lost_at: Instant,
     pub heard: Option<Instant>,
-    /// All that the Node's fence may let through. It is `None` while only a previous leader knew that.
+    /// The IPs that the Node's fence may let through. `None` until the agent reports to this leader.
     pub may_hold: Option<BTreeSet<IpAddr>>,
     /// The egress IPs assigned to it. This is always a subset of `may_hold`.
     assignments: BTreeMap<IpAddr, v1::Assignment>,
-    /// What it has reported besides that, and since when.
+    /// The reported IPs that are no longer assigned, each with the time since which it is due for release.
     unreleased: BTreeMap<IpAddr, Instant>,
     /// The IPs that it has hosted without interruption since before a restore, with the epochs that they had then.
     pub inherited: BTreeMap<IpAddr, u64>,
-    /// From its last report.
+    /// The hosted IPs in the last report.
     pub carried: BTreeMap<IpAddr, v1::CarriedAddress>,
     pub own_addresses: BTreeSet<IpAddr>,
     pub trouble: String,
-    /// Whether it would send the frames of a VLAN's IP untagged.
+    /// Whether the agent would send the frames of a VLAN's IP untagged.
     pub ignores_vlans: bool,
-    /// The assigned IPs whose connections it was handed.
+    /// The assigned IPs whose conntrack entries were handed over to this Node.
     pub handed_over: BTreeSet<IpAddr>,
     activity: Activity,
     stream: Option<Stream>,
 }
 
-/// The newest stream of the agent. What comes by an older one does not count.
+/// The agent's newest stream. Messages on older streams are ignored.
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Stream {
     identity: Identity,
-    /// The usual lease, as its welcome has named it.
+    /// The regular lease duration, as sent in the `Welcome`.
     lease: Duration,
-    /// Whether its reports lack what witnesses say.
+    /// Whether the agent's reports lack the witness fields.
     is_of_earlier_release: bool,
     /// The number of the last order, and of the last with assignments.
     number: u64,
     assigned: u64,
     has_new_assignments: bool,
     hand_overs: Vec<v1::HandOver>,
-    /// The key and the length of the last report's lease, until it is granted.
+    /// The key and duration of the lease that the last report requested, until it is granted.
     unanswered: Option<(u32, Duration)>,
     stopping_since: Option<Instant>,
-    /// Whether the next order is to ask for a report.
+    /// Whether the next order must request a heartbeat.
     has_call: bool,
     /// An agent of 0.1.0 repairs its fence at every tenth number, and renewals have no new one.
     needs_next_number: bool,
 }
 
 impl Agent {
-    /// A Node whose session the ledger has like this. A previous leader may have renewed it until `renewed`.
+    /// Starts from the ledger's session, which a previous leader may have renewed as late as `renewed`.
     pub fn new(recorded: Option<Session>, renewed: Instant) -> Agent {
         let (may_hold, lease) = match &recorded {
             None | Some(Session { state: SessionState::Vanished, .. }) => (Some(BTreeSet::new()), None),
@@ -141,7 +141,7 @@ impl Agent {
         self.state() == Some(&SessionState::Active)
     }
 
-    /// They came in the same release as VLANs.
+    /// Shared ports came in the same release as VLANs.
     pub fn supports_shared_ports(&self) -> bool {
         !self.ignores_vlans
     }
@@ -170,22 +170,22 @@ impl Agent {
         self.activity == Activity::Awake
     }
 
-    /// Whether it has missed the start of this term: see [`Agent::presume_idle`].
+    /// Whether the agent has not reported in this term: see [`Agent::presume_idle`].
     pub fn is_presumed_idle(&self) -> bool {
         !self.is_awake() && self.heard.is_none()
     }
 
-    /// From when its silence counts: the last heartbeat or the call.
+    /// The time of the last heartbeat, or of the request for one.
     pub fn silent_since(&self, lease: Duration) -> Instant {
         self.lost_at.checked_sub(with_margin(lease)).unwrap_or(self.lost_at)
     }
 
-    /// When it has missed two heartbeats.
+    /// The time at which the agent has missed two heartbeats.
     pub fn suspect_at(&self, lease: Duration) -> Instant {
         self.silent_since(lease) + lease / 3
     }
 
-    /// Asks an idle agent for a report, and gives it one lease for that. Returns whether it was idle.
+    /// Requests a heartbeat from an idle agent, to arrive within one lease. Returns whether the agent was idle.
     pub fn request_heartbeat(&mut self, lease: Duration, now: Instant) -> bool {
         let is_idle = self.activity == Activity::Idle;
         if is_idle {
@@ -195,12 +195,12 @@ impl Agent {
         is_idle
     }
 
-    /// Every lease from before this term has ended. The Node holds nothing, but keeps its session for a while.
+    /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but keeps its session.
     pub fn presume_idle(&mut self, now: Instant) {
         (self.may_hold, self.activity, self.lost_at) = (Some(BTreeSet::new()), Activity::Idle, now + IDLE * 2);
     }
 
-    /// An idle agent whose stream waits for admission is silent by this leader's fault, and cannot answer a call.
+    /// Extends the deadline of an idle agent whose stream is queued for admission, because it cannot send heartbeats.
     pub fn keep_queued_session(&mut self, boot: &Name, now: Instant) {
         if !self.is_awake() && self.wanted.as_ref().is_some_and(|it| it.boot == *boot) {
             (self.activity, self.lost_at) = (Activity::Idle, self.lost_at.max(now + IDLE * 2));
@@ -212,7 +212,7 @@ impl Agent {
         matches!(self.state(), Some(SessionState::Active | SessionState::Restarting { .. }))
     }
 
-    /// Whether it may get a new address: every later leader will wait for its word on what it holds.
+    /// Whether the Node may be assigned a new IP, which requires that every later leader waits for its report.
     pub fn accepts_new_ips(&self) -> bool {
         let is_active = |it: &Option<Session>| it.as_ref().is_some_and(|it| it.state == SessionState::Active);
         self.may_hold.is_some() && [&self.wanted, &self.recorded, &self.proposed].into_iter().all(is_active)
@@ -234,7 +234,6 @@ impl Agent {
         self.stream.as_ref().is_some_and(|stream| stream.assigned != 0)
     }
 
-    /// That of its stream.
     pub fn identity(&self) -> Option<&Identity> {
         self.stream.as_ref().map(|stream| &stream.identity)
     }
@@ -243,10 +242,10 @@ impl Agent {
         self.stream.as_ref().is_some_and(|stream| stream.is_of_earlier_release)
     }
 
-    /// Returns the lease of the stream, or `None` while another machine or boot of this name may hold a lease.
+    /// Returns the stream's lease duration, or `None` while another machine or boot of this name may hold a lease.
     ///
-    /// `is_in_doubt`: no IP is assigned until the witnesses have cleared all earlier leases. Then a session from a
-    /// backup need not end first, which could wait for this very agent's answer as a witness.
+    /// With `has_unconfirmed_set`, no IP is assigned until the witnesses have cleared all earlier leases. Then a
+    /// session from a backup need not end first, which could wait for this very agent's answer as a witness.
     pub fn open(&mut self, identity: Identity, lease: Duration, is_in_doubt: bool) -> Option<Duration> {
         let is_free = !self.is_leased()
             || (is_in_doubt && self.is_unconfirmed())
@@ -268,7 +267,7 @@ impl Agent {
         self.stream = None;
     }
 
-    /// Takes a heartbeat. Returns whether it says anything new. `is_leaving`: no successor will follow a stop.
+    /// Returns whether the heartbeat changes anything. `is_leaving` means that no new agent will start after a stop.
     pub fn handle_report(
         &mut self,
         report: v1::NodeReport,
@@ -310,7 +309,7 @@ impl Agent {
             _ => (SessionState::Withdrawn, lease),
         };
         let mut wanted = Session { boot: stream.identity.boot.clone(), lease: millis(length), state };
-        // The first order of a stream grants a lease. Until the fence obeys it, a longer one may be in effect.
+        // The first order of a stream grants a lease. Until the fence has applied it, a longer one may be in effect.
         let former = self.wanted.as_ref().filter(|it| it.state != SessionState::Vanished);
         match former.filter(|_| report.obeyed == 0 || last_lease.is_some()) {
             Some(former) => {
@@ -319,7 +318,7 @@ impl Agent {
             }
             None => self.lost_at = now + with_margin(length),
         }
-        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the farewell.
+        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the shutdown ack.
         let names_restart_lease = stream.is_of_earlier_release && last_lease.is_some();
         stream.unanswered = Some((report.lease, if names_restart_lease { length } else { stream.lease }));
         stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
@@ -337,7 +336,7 @@ impl Agent {
         is_news
     }
 
-    /// A Node that does not give an address up gets no more leases, so it loses the address anyway.
+    /// A Node that does not release an IP in time gets no more leases, so it loses the IP anyway.
     fn is_release_overdue(&self, lease: Duration, now: Instant) -> bool {
         self.unreleased.values().any(|since| now > *since + lease.max(RELEASE_TIMEOUT_MIN))
     }
@@ -351,7 +350,7 @@ impl Agent {
         [&self.recorded, &self.proposed].iter().all(|it| it.as_ref().is_some_and(covers))
     }
 
-    /// The time before which a heartbeat may get the usual lease without another check. It is before `lost_at`.
+    /// The deadline for renewing the regular lease without another check. It is before `lost_at`.
     pub fn renewable_until(&self, lease: Duration, now: Instant) -> Option<Instant> {
         let is_renewable = self.is_awake()
             && self.is_covered_by_ledger(self.stream.as_ref()?.lease)
@@ -359,7 +358,7 @@ impl Agent {
         self.heard.filter(|_| is_renewable).map(|at| at + lease)
     }
 
-    /// The renewer may have answered a heartbeat, on the current stream or an earlier one.
+    /// Accounts for a lease that the renewer may have granted, on the current stream or an earlier one.
     pub fn record_renewal(&mut self, is_on_current_stream: bool, lease: Duration, now: Instant) {
         if self.is_leased() {
             self.lost_at = self.lost_at.max(now + with_margin(lease));
@@ -369,7 +368,7 @@ impl Agent {
         }
     }
 
-    /// Notes the IPs that its last report has under a valid lease. No other Node can have them.
+    /// Records the IPs that the last report has under a valid lease. No other Node can have them.
     pub fn inherit_leased_ips(&mut self) {
         let leased = self.carried.iter().filter(|(_, it)| it.is_leased && it.epoch != 0);
         self.inherited = leased.map(|(address, it)| (*address, it.epoch)).collect();
@@ -400,13 +399,13 @@ impl Agent {
         self.assignments = assignments;
     }
 
-    /// A stall of the leader, which ends `now`, does not count against it.
+    /// Extends the deadlines by a stall of the leader that ends `now`.
     pub fn extend_deadline(&mut self, stall: Duration, now: Instant) {
         self.lost_at += self.heard.map_or(stall, |heard| stall.min(now - heard));
         self.unreleased.values_mut().for_each(|since| *since += stall.min(now - *since));
     }
 
-    /// The next order, if there is anything to say. `has_more`: the caller has something to add to it.
+    /// The next order, or `None` if it would be empty. `has_more` means that the caller will add to it.
     pub fn order(&mut self, has_more: bool, is_witness: bool, now: Instant) -> Option<v1::NodeOrder> {
         let is_covered = self.stream.as_ref()?.unanswered.is_some_and(|(_, length)| self.is_covered_by_ledger(length));
         let (stream, wanted) = (self.stream.as_mut()?, self.wanted.as_ref()?);
@@ -435,7 +434,7 @@ impl Agent {
         })
     }
 
-    /// Makes the agent idle by this order, if it grants the usual lease to a Node that holds nothing.
+    /// Makes the agent idle, if this order grants the regular lease to a Node that holds no IP.
     pub fn let_idle(&mut self, order: &mut v1::NodeOrder, lease: Duration, now: Instant) {
         let goes_on = self.stream.as_ref().is_some_and(|it| it.stopping_since.is_none() && !it.is_of_earlier_release);
         let has_usual_lease = self.wanted.as_ref().is_some_and(|it| it.lease == millis(lease));
@@ -452,7 +451,7 @@ impl Agent {
         Some(v1::NodeOrder { number: stream.number, ..v1::NodeOrder::default() })
     }
 
-    /// Every lease of the Node has ended.
+    /// Call only after every lease of the Node has ended.
     pub fn end_session(&mut self, has_vanished: bool, now: Instant) {
         let wanted =
             self.wanted.take().filter(|_| has_vanished).map(|it| Session { state: SessionState::Vanished, ..it });

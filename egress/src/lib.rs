@@ -1,4 +1,4 @@
-//! The controller side of the Egress gateway: it grants leases to the agents, and assigns Egress IPs to Nodes.
+//! The controller side of the Egress gateway: it grants leases to the agents, and assigns egress IPs to Nodes.
 //!
 //! Placements and sessions are in the Raft log. The IPs that each Node actually hosts are only in the leader's memory,
 //! and agents report them again to each new leader. This crate does no authentication: the server authenticates the
@@ -19,11 +19,11 @@
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
 //! | `traffic` | where the connections of an egress IP stop |
-//! | `messages`, `metrics` | the engines' inputs and outputs, and what they count |
+//! | `messages`, `metrics` | the engines' inputs and outputs, and their metrics |
 //! | `status`, `explain` | the state of each IP, and the egress path of one Pod |
 //! | `bgp` | the configuration and the sessions of the agents' BGP speakers |
-//! | `coordinator`, `renewer` | the engines: one decides, and the other renews leases |
-//! | `pulses`, `gateway` | whether the agents' streams are read in time, and what outlasts a term |
+//! | `coordinator`, `renewer` | the engines: assignment and failure detection, and lease renewal |
+//! | `lag_monitor`, `gateway` | the lag of the agents' streams, and the state that outlives a term |
 //! | `streams`, `recorder` | channels to the agents, and Raft proposals |
 //! | `term` | runs the engines for one Raft term |
 //!

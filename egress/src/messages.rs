@@ -10,16 +10,16 @@ use holdfast_k8s_status::Realisation;
 use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::{Action, Millis, Name};
 
-/// A leader that is this far behind did not run, or did not read the agents' streams.
+/// A leader that lags by more than this counts as stalled.
 pub const STALL: Duration = Duration::from_millis(250);
 
 /// An agent has opened a stream.
 pub struct Hello {
     /// The identity that the agent claims.
     pub agent: PutAgent,
-    /// Its Pod, if its token names one.
+    /// The UID of the agent's Pod, if its token names one.
     pub pod_uid: Option<String>,
-    /// Its Node, if its token names one.
+    /// The UID of the agent's Node, if its token names one.
     pub node_uid: Option<String>,
     /// False if the stream was opened while this replica was still waiting to become the leader.
     pub is_fresh: bool,
@@ -48,7 +48,7 @@ pub enum Input {
     LedgerChanged,
 }
 
-/// What the runtime observes around one batch of inputs.
+/// The clocks and the leadership, sampled around one batch of inputs.
 #[derive(Clone, Copy)]
 pub struct Turn {
     /// Read *before* the batch was taken, so that every heartbeat from before this time is in it.
@@ -56,19 +56,19 @@ pub struct Turn {
     /// Read *after* the batch, so that its leases were armed before any later leader's election.
     pub is_leader: bool,
     pub wall_clock: Millis,
-    /// For how long heartbeats may have waited unread, ahead of the coordinator's queue.
+    /// The longest time that heartbeats may have waited unread before the coordinator's queue.
     pub lag: Duration,
 }
 
 pub enum Output {
-    /// These pass through the renewer, in their order.
+    /// Stream outputs pass through the renewer, in order.
     Stream(u64, StreamOutput),
     /// The runtime retries it until its outcome is certain. There is one at a time for each kind of rows.
     Propose(Rows, Box<Action>),
     /// The state of each IP of each Egress.
     Status(BTreeMap<(Name, IpAddr), Realisation>),
     Notice(Notice),
-    /// Why no egress IP could fail over now.
+    /// The reason why no egress IP could fail over now.
     FailoverBlocker(Option<String>),
 }
 

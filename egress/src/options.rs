@@ -18,6 +18,6 @@ pub struct GatewayOptions {
     pub restart_lease: Duration,
     /// The minimum election timeout. A new leader counts every session as renewed this long after its election.
     pub election: Duration,
-    /// If this percentage of the agents becomes unresponsive at once, their Egress IPs do not fail over.
+    /// If this percentage of the agents becomes unresponsive at once, their egress IPs do not fail over.
     pub vanish_share: usize,
 }

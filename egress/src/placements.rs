@@ -1,4 +1,4 @@
-//! The gateway's view of the ledger: Nodes, pools and Egress IP placements.
+//! The gateway's view of the ledger: Nodes, pools and egress IP placements.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,12 +17,12 @@ pub const NO_WITNESS_LABEL: &str = "holdfast.dev/exclude-from-witnesses";
 
 #[derive(Default)]
 pub struct Placements {
-    /// Those of the oldest Egress come first.
+    /// All egress IPs, oldest Egress first.
     pub addresses: Vec<Item>,
     pub nodes: BTreeMap<Name, Host>,
     /// The ExternalIPPools.
     pub pools: Vec<Pool>,
-    /// The CIDRs of the pools of both kinds, and of what deleted pools have left.
+    /// The CIDRs of the pools of both kinds, and the retired ranges of deleted pools.
     pub ranges: Vec<(PoolId, IpNet)>,
     pub exclusions: BTreeMap<Name, BTreeSet<Name>>,
     /// The destinations and the balance of each Egress that has any.
@@ -31,7 +31,7 @@ pub struct Placements {
     pub has_version_2: bool,
 }
 
-/// A Node.
+/// A Node's row in the ledger.
 #[derive(Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Host {
@@ -41,7 +41,7 @@ pub struct Host {
     pub is_ready: bool,
     pub is_drained: bool,
     pub is_cordoned: bool,
-    /// Whether an operator has said that nothing runs there.
+    /// Whether an operator has marked the Node as fenced or out of service.
     pub is_stopped: bool,
 }
 
@@ -62,7 +62,7 @@ pub struct Pool {
     pub message: v1::topology::Pool,
 }
 
-/// An address of an Egress.
+/// One egress IP and its placement.
 pub struct Item {
     pub egress: Name,
     pub address: IpAddr,
@@ -70,24 +70,24 @@ pub struct Item {
     pub place: Place,
     /// The assignment that is sent to its Node.
     pub assignment: v1::Assignment,
-    /// When this was decided.
+    /// The time of the placement.
     pub at: Millis,
 }
 
 pub enum Place {
     On(Name),
     Nowhere,
-    /// On the Node that has the address by itself.
+    /// On the Node that already has the IP on an interface.
     Static(Owner),
     /// No agent can host it, for this reason.
     Refused(String),
 }
 
-/// Which Nodes may host a static Egress IP.
+/// Which Nodes may host a static egress IP.
 pub enum Owner {
     Any,
     Only(Name),
-    /// The leader has not seen the Egress's annotations yet, so only the Node that hosts it already.
+    /// The leader has not seen the Egress's annotations yet, so only the current host is eligible.
     Unknown,
 }
 
@@ -165,7 +165,7 @@ impl Placements {
         }
     }
 
-    /// Whether a change may change this. The frequent ones, which are about Pods and agents, do not.
+    /// Ignores the frequent events, which concern Pods and agents.
     pub fn depends_on(event: &Event) -> bool {
         match event {
             Event::Granted { pool, .. } | Event::Released { pool, .. } | Event::Transferred { pool, .. } => {

@@ -9,17 +9,17 @@ use std::net::IpAddr;
 use holdfast_api::gateway::{PORT_DEPTH_MAX, SHARED_BLOCK};
 use holdfast_statemachine::Name;
 
-/// The eighths that are not shared. A Pod has a whole one only from a leader of 0.2.0.
+/// The eighths of the port range that are not shared. Only a leader of 0.2.0 gives a Pod a whole one.
 const LARGEST: std::ops::Range<u32> = 8..12;
 
 /// The half of the shared ports that an IP's Node uses.
 ///
 /// Only that Node knows which Pod has which shared port. A successor that is not handed its connections uses the other
-/// half, so that what a server still sends to those ports reaches no other Pod.
+/// half, so that late replies to those ports reach no other Pod.
 pub struct SharedPorts {
     /// The half that the last host has used.
     block: u32,
-    /// That Node and its boot, for as long as it has the connections.
+    /// The last host and its boot ID, while it still has the conntrack entries.
     host: Option<(Name, Option<Name>)>,
 }
 
@@ -39,7 +39,7 @@ impl SharedPorts {
         self.host = None;
     }
 
-    /// The half for the Node to which the IP is assigned. A Node that never gets to host it uses up none.
+    /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts the IP.
     pub fn choose_block(&mut self, node: &Name, boot: Option<&Name>, has_hand_over: bool, is_hosted: bool) -> u32 {
         self.host
             .take_if(|(host, then)| host != node || then.as_ref().zip(boot).is_some_and(|(then, now)| then != now));
@@ -51,7 +51,7 @@ impl SharedPorts {
     }
 }
 
-/// The blocks of one Egress address.
+/// The blocks of one egress IP.
 pub struct PortBlocks {
     free: BTreeSet<u32>,
     used: BTreeMap<u32, IpAddr>,

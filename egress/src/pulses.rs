@@ -15,7 +15,7 @@ const PERIOD: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub struct Pulses(Mutex<HashMap<Id, Pulse>>);
 
-/// An empty task. It is spawned from outside, so that it queues like a connection that the network has woken.
+/// An empty task. It is spawned from outside the runtime, so that it queues like a task woken by the network.
 struct Pulse {
     runtime: Handle,
     spawned: Instant,
@@ -42,13 +42,11 @@ impl Pulse {
 }
 
 impl Pulses {
-    /// Includes the runtime of the calling task.
     pub fn watch_current(&self) {
         let (runtime, mut all) = (Handle::current(), self.0.lock());
         all.entry(runtime.id()).or_insert_with(|| Pulse::spawn(runtime, Duration::ZERO));
     }
 
-    /// How far the slowest runtime is behind.
     pub fn lag(&self, now: Instant) -> Duration {
         let mut all = self.0.lock();
         all.values_mut().map(|it| it.measure_lag(now)).max().unwrap_or_default()

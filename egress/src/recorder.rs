@@ -9,7 +9,7 @@ use tracing::warn;
 
 use crate::messages::Proposal;
 
-/// How long one proposal may take, and the pause before the next.
+/// The timeout of one proposal, and the delay before a retry.
 const PROPOSAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(500);
 

@@ -1,4 +1,4 @@
-//! The engine that renews leases. It knows no Pod, no placement and no other Node, so no load can delay it.
+//! The engine that renews leases. It has no state about Pods, placements or other Nodes, so load cannot delay it.
 //!
 //! It only continues a lease that the coordinator has granted, and only while each heartbeat follows the previous one
 //! within a lease. The coordinator waits longer than that before it declares a Node lost, so the two need no lock.
@@ -12,7 +12,6 @@ use crate::messages::{STALL, StreamOutput};
 
 pub struct Renewer {
     lease: Duration,
-    /// By stream.
     delegations: BTreeMap<u64, Delegation>,
 }
 
@@ -35,7 +34,7 @@ impl Renewer {
         Renewer { lease, delegations: BTreeMap::new() }
     }
 
-    /// Follows what the coordinator sends to a stream.
+    /// Updates the delegation from the coordinator's output for a stream.
     pub fn handle_output(&mut self, stream: u64, output: &StreamOutput) {
         match output {
             StreamOutput::Delegate { until, number } => {
@@ -48,15 +47,16 @@ impl Renewer {
         }
     }
 
-    /// Returns `None` if the coordinator has to answer. A stopping agent needs a restart lease or a farewell from it.
+    /// Returns `None` if the coordinator has to answer. A stopping agent needs a restart lease or a shutdown ack from
+    /// it.
     pub fn begin_renewal(&self, stream: u64, report: &v1::NodeReport, now: Instant) -> Option<Renewal> {
         self.delegations.get(&stream).filter(|it| now < it.until)?;
         let is_routine = report.lease != 0 && report.last_lease_ms.is_none();
         is_routine.then_some(Renewal { stream, lease_key: report.lease, received: now })
     }
 
-    /// Returns the grant. `is_leader` and `now` must be read after the heartbeat was queued for the coordinator.
-    /// That has handled all inputs from before `caught_up`.
+    /// Returns the grant. `is_leader` and `now` must be read after the heartbeat was queued for the coordinator. The
+    /// coordinator has handled all inputs from before `caught_up`.
     pub fn finish_renewal(
         &mut self,
         renewal: Renewal,

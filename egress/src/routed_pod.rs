@@ -11,24 +11,24 @@ use crate::balancer::{Balancer, Exit};
 
 pub struct RoutedPod {
     pub selection: PodAddress,
-    /// One for each Egress of the selection, by name.
+    /// One path for each Egress of the selection, sorted by name.
     pub legs: Vec<Leg>,
 }
 
-/// How the Pod's traffic leaves by one Egress.
+/// A Pod's path through one Egress.
 #[derive(Clone, PartialEq)]
 pub struct Leg {
     pub egress: Name,
-    /// The address for which the Pod is counted. It stays while the Egress has no other one available.
+    /// The egress IP that counts the Pod as a user. It is kept while the Egress has no other IP available.
     pub source: Option<IpAddr>,
-    /// Where the traffic goes. Without it the traffic is dropped.
+    /// With `None`, the traffic is dropped.
     pub exit: Option<Exit>,
     /// The Node whose agent would ignore the Pod's destinations, and so send from a wrong source.
     pub too_old: Option<Name>,
 }
 
 impl RoutedPod {
-    /// It keeps those of the `former` legs whose Egress it still has.
+    /// Keeps the `previous` paths whose Egress still selects the Pod.
     pub fn new(selection: PodAddress, former: &[Leg]) -> RoutedPod {
         let others = selection.by_destination.iter().filter_map(|(egress, _)| egress.as_ref());
         let egresses: BTreeSet<&Name> = others.chain(&selection.egress).collect();
@@ -41,7 +41,7 @@ impl RoutedPod {
         find(&self.legs, egress)
     }
 
-    /// The addresses for which it is counted.
+    /// The egress IPs that count the Pod as a user.
     pub fn sources(&self) -> BTreeSet<IpAddr> {
         self.legs.iter().filter_map(|it| it.source).collect()
     }
@@ -92,7 +92,7 @@ fn find<'a>(legs: &'a [Leg], egress: &Name) -> Option<&'a Leg> {
     legs.binary_search_by(|it| it.egress.cmp(egress)).ok().map(|at| &legs[at])
 }
 
-/// The selection from which an earlier leader has made a route.
+/// Reconstructs the selection from a previous leader's route.
 pub fn selection_of(route: &v1::PodRoute) -> PodAddress {
     let name = |egress: &str| (!egress.is_empty()).then(|| Name::from(egress));
     let by_destination = route

@@ -17,37 +17,38 @@ pub use crate::balancer::{Exit, Sources};
 use crate::placements::Placements;
 use crate::routed_pod::{Leg, RoutedPod, selection_of, sources_of};
 
-/// Stands for the Egress of an orphan that no agent remembers. It has no IP, so that Pod's traffic is dropped.
+/// The placeholder Egress of an orphan that no agent has reported. It has no IP, so the Pod's traffic is dropped.
 const UNKNOWN_EGRESS: &str = "(unknown)";
 
-/// Changes only mark the Pods that they may concern. [`Routes::settle`] then gives these their addresses.
+/// Changes only mark the affected Pods as dirty. [`Routes::settle`] then assigns their egress IPs.
 #[derive(Default)]
 pub struct Routes {
     pods: HashMap<IpAddr, RoutedPod>,
     balancer: Balancer,
     of_egress: Index,
-    /// The Pods that run on each Node or leave by it.
+    /// The Pods that run on each Node, or use it as their Egress Node.
     of_node: Index,
-    /// Whether the Pods are those of the API. Until then they are those that the agents report, which may be too few.
+    /// Whether the Pods were listed from the API. Before that, they come from the agents' reports and may be
+    /// incomplete.
     is_listed: bool,
     /// For each Node that has had all of its routes, the Pods that have changed since.
     unsent: HashMap<Name, BTreeSet<IpAddr>>,
     changed_nodes: BTreeSet<Name>,
-    /// For each Node that says what it has applied, the Pods that it has not, each with the number of its order.
+    /// For each Node that acknowledges orders, the unacknowledged Pods with their order numbers.
     unapplied: HashMap<Name, BTreeMap<IpAddr, u64>>,
     /// The Nodes that have applied no order of their stream, and so perhaps not the routes of their digests either.
     unconfirmed: HashSet<Name>,
     unsettled: BTreeSet<IpAddr>,
     /// The Egresses whose balance has just changed, so that their Pods are spread again.
     rebalanced: HashSet<Name>,
-    /// The address and the port block that each Pod had of an Egress, under an earlier leader.
+    /// The egress IP and port block of each Pod and Egress under a previous leader.
     former: HashMap<(IpAddr, Name), (IpAddr, u32)>,
     /// The digests of the routes that a Node has, from its first heartbeat until they were compared with the list.
     digests: HashMap<Name, BTreeMap<IpAddr, u64>>,
     /// The Nodes that have reported all their selected Pods. An agent that has just started knows none.
     reported: HashSet<Name>,
-    /// The Nodes whose agents know no destinations, the Pods of each Egress that are dropped for that, and whether
-    /// those have changed.
+    /// The Nodes whose agents do not support destinations, the Pods of each Egress that are therefore blocked, and
+    /// whether those have changed.
     old_agents: HashSet<Name>,
     obstructed: Index,
     has_new_obstacles: bool,
@@ -105,7 +106,7 @@ impl Routes {
         }
     }
 
-    /// Notes that [`Routes::adopt`] has had all selected Pods of a Node, so no Egress selects its other orphans.
+    /// Records that [`Routes::adopt`] has seen all selected Pods of a Node, so no Egress selects its other orphans.
     pub fn note_complete_report(&mut self, node: &Name) {
         self.reported.insert(node.clone());
         for address in self.of_node.get(node) {
@@ -132,14 +133,14 @@ impl Routes {
         }
     }
 
-    /// Notes all routes that a Node has, so that it is sent only those that differ.
+    /// Records the digests of a Node's routes, so that only the differences are sent.
     pub fn note_digests(&mut self, node: &Name, digests: v1::RouteDigests) {
         let parsed = digests.by_address.into_iter().filter_map(|(address, it)| Some((address.parse().ok()?, it)));
         self.unconfirmed.insert(node.clone());
         self.digests.insert(node.clone(), parsed.collect());
     }
 
-    /// Takes the routes that a Node has from an earlier leader. They serve while the API server does not answer.
+    /// Adopts the routes that a Node has from a previous leader. They are used while the API server is unreachable.
     pub fn adopt(&mut self, node: &Name, routes: Vec<v1::PodRoute>) {
         for route in routes {
             let Ok(address) = route.address.parse::<IpAddr>() else { continue };
@@ -163,8 +164,8 @@ impl Routes {
         }
     }
 
-    /// Takes back an address that a Pod was given while its Node still `used` another. An idle Node may report after a
-    /// new leader has chosen, and if the Egress Node has failed too, nobody else knows the Pod's address.
+    /// Retracts a Pod's new egress IP if its Node still `used` another. An idle Node may report after a new leader has
+    /// chosen, and if the Egress Node has failed too, no other Node knows the Pod's egress IP.
     fn retract(&mut self, address: IpAddr, route: &v1::PodRoute, egress: &Name, used: IpAddr) {
         let Some(pod) = self.pods.get_mut(&address) else { return };
         let is_same_pod = *pod.selection.uid == *route.pod_uid && *pod.selection.node == *route.node;
@@ -179,11 +180,11 @@ impl Routes {
         self.unsettled.insert(address);
     }
 
-    /// Gives addresses and port blocks to the Pods that a change may concern. The agents must have reported their
-    /// routes before. Returns whether [`Routes::too_old`] may have changed.
+    /// Assigns egress IPs and port blocks to the dirty Pods. The agents must have reported their routes before. Returns
+    /// whether [`Routes::too_old`] may have changed.
     pub fn settle(&mut self) -> bool {
         let unsettled = std::mem::take(&mut self.unsettled);
-        // All Pods get back what they had before any gets something new.
+        // Restore all previous assignments before making new ones.
         if !self.former.is_empty() {
             for address in &unsettled {
                 self.restore(*address);
@@ -262,7 +263,7 @@ impl Routes {
         self.pods.get(&address)?.selection.name.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"))
     }
 
-    /// Notes whether a Node's agent keeps source ports. If so, the Egress Nodes must keep them too.
+    /// Records whether a Node's agent preserves source ports. If so, the Egress Nodes must preserve them too.
     pub fn set_keeps_ports(&mut self, node: &Name, keeps: bool) {
         let nodes = &mut self.balancer.keeping_nodes;
         let has_changed = if keeps { nodes.insert(node.clone()) } else { nodes.remove(node) };
@@ -271,7 +272,7 @@ impl Routes {
         }
     }
 
-    /// Why the traffic of a Pod by an Egress is dropped for an old agent. Without a Pod, that of any Pod.
+    /// The reason why an old agent blocks a Pod's traffic through an Egress. With `None`, checks any Pod.
     pub fn too_old(&self, egress: &Name, pod: Option<IpAddr>) -> Option<String> {
         let pod = pod.or_else(|| self.obstructed.0.get(egress)?.first().copied())?;
         self.pods.get(&pod)?.leg(egress)?.too_old.as_ref().map(too_old)
@@ -281,7 +282,7 @@ impl Routes {
         self.old_agents.contains(node)
     }
 
-    /// Notes whether a Node's agent is of the release that knows no destinations.
+    /// Records whether a Node's agent is too old to support destinations.
     pub fn set_old_agent(&mut self, node: &Name, is_old: bool) {
         if is_old && self.old_agents.insert(node.clone()) {
             self.unsettled.extend(self.of_node.get(node));
@@ -290,7 +291,7 @@ impl Routes {
         }
     }
 
-    /// Takes the balance of each Egress and the zone of each Node from the ledger.
+    /// Reads the balance mode of each Egress and the zone of each Node from the ledger.
     pub fn follow(&mut self, decided: &Placements) {
         let balances = decided.steering.iter().filter(|(_, it)| it.balance != Balance::First);
         let balances = balances.map(|(egress, it)| (egress.clone(), it.balance)).collect();
@@ -317,7 +318,7 @@ impl Routes {
         (self.balancer.balances, self.balancer.zones) = (balances, zones);
     }
 
-    /// A Node has the routes of its orders up to this one in the kernel.
+    /// Records that a Node has programmed the routes of all orders up to `number`.
     pub fn note_applied(&mut self, node: &Name, number: u64) {
         self.unapplied.entry(node.clone()).or_default().retain(|_, sent| *sent > number);
         if number != 0 {
@@ -329,7 +330,7 @@ impl Routes {
         self.unsent.contains_key(node)
     }
 
-    /// Whether a Node has a Pod's route in the kernel, if it says so.
+    /// Whether a Node has programmed a Pod's route. `None` if its agent does not acknowledge orders.
     pub fn is_applied(&self, node: &Name, pod: IpAddr) -> Option<bool> {
         let is_sent = self.pods.contains_key(&pod) && self.unsent.get(node).is_some_and(|it| !it.contains(&pod));
         self.unapplied
@@ -365,7 +366,6 @@ impl Routes {
         self.digests.remove(node);
     }
 
-    /// The Nodes whose routes have changed since the last call.
     pub fn take_changed_nodes(&mut self) -> BTreeSet<Name> {
         std::mem::take(&mut self.changed_nodes)
     }
@@ -374,7 +374,7 @@ impl Routes {
         self.unsent.get(node).is_none_or(|pods| !pods.is_empty())
     }
 
-    /// Puts into an order the routes that the Node lacks.
+    /// Adds the Node's unsent routes to an order.
     pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder) {
         let (unsent, mut digests) = (self.unsent.insert(node.clone(), BTreeSet::new()), self.digests.remove(node));
         let is_complete = unsent.is_none() && self.is_listed;
@@ -404,7 +404,7 @@ impl Routes {
         Some(self.pods.get(&address)?.route(address, &self.balancer))
     }
 
-    /// Enters a Pod in the indexes or takes it out, and notes that for the Nodes that it concerns.
+    /// Adds a Pod to the indexes or removes it, and marks its route as unsent for the affected Nodes.
     fn index(&mut self, address: IpAddr, is_in: bool) {
         let Some(pod) = self.pods.get(&address) else { return };
         for leg in &pod.legs {

@@ -1,4 +1,4 @@
-//! Failure detection and Egress IP assignment for all agent sessions of one Raft term. No clock and no I/O.
+//! Failure detection and egress IP assignment for all agent sessions of one Raft term. No clock and no I/O.
 //!
 //! A Node is assigned an IP only when no other Node can still hold it (`egress/FENCING.md`).
 
@@ -19,7 +19,7 @@ use crate::placements::{Item, Owner, Place, Placements};
 use crate::watchlist::Watchlist;
 use crate::witnesses::WitnessSets;
 
-/// For how long the connections of an address wait for its next Node.
+/// How long exported conntrack entries are kept for the IP's next Node.
 const HAND_OVER: Duration = Duration::from_secs(2);
 
 /// The Nodes that list each address as their own.
@@ -30,30 +30,30 @@ pub struct Sessions {
     pub agents: BTreeMap<Name, Agent>,
     pub witnesses: WitnessSets,
     pub watchlist: Watchlist,
-    /// The Nodes that have been called, lost or recorded. The caller takes them, and sends their orders.
+    /// The Nodes that were polled, lost or recorded. The caller drains this set and sends their orders.
     pub pending_orders: BTreeSet<Name>,
-    /// Until then no agent can have missed two heartbeats.
+    /// No agent can miss two heartbeats before this time.
     next_expiry_check: Instant,
-    /// The Nodes that would be lost if the witnesses agreed.
+    /// The Nodes whose expired leases the witnesses have not cleared.
     overdue: BTreeSet<Name>,
-    /// What can be done about that.
+    /// The remedy for the overdue Nodes.
     remedy: String,
     hand_overs: HashMap<IpAddr, (Instant, v1::HandOver)>,
-    /// When the agents that have vanished were last as many as the share.
+    /// The last time at which the vanished agents reached `vanish_share`.
     last_mass_failure: Instant,
-    /// By this time every lease has ended that an earlier leader has granted, restart leases aside.
+    /// The time by which all leases granted by previous leaders have ended, except restart leases.
     granted_end: Instant,
     /// Set from the discovery of a restore until the witnesses have cleared it, and each session of the backup is
     /// confirmed or has ended. Until then the ledger's placements may be on Nodes that cannot take them.
     is_recovering: bool,
 }
 
-/// The state of an Egress IP.
+/// The state of an egress IP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressState {
     Unplaced,
     Blocked(String),
-    /// It is placed on this Node, but not sent to its agent yet, for this reason.
+    /// Placed on this Node, but not yet sent to its agent, for this reason.
     Waiting(Name, String),
     Taking(Name),
     Carried(Name),
@@ -123,7 +123,7 @@ impl Sessions {
         if lease.is_some() {
             self.witnesses.close(node);
         } else if agent.request_heartbeat(self.options.lease, now) {
-            // A Node that has rebooted need not wait for the idle periods of its last boot.
+            // A Node that has rebooted need not wait for the idle intervals of its last boot.
             self.pending_orders.insert(node.clone());
         }
         lease
@@ -138,13 +138,13 @@ impl Sessions {
     pub fn order(&mut self, node: &Name, has_more: bool, now: Instant) -> Option<v1::NodeOrder> {
         let agent = self.agents.get_mut(node)?;
         let order = agent.order(has_more, self.witnesses.depends_on(node), now);
-        // A witness is called even while it gets no lease, because its own loss may wait for its answer.
+        // A witness is polled even while it gets no lease, because its own expiry may depend on its answer.
         let mut order = order.or_else(|| self.witnesses.has_unsent(node, now).then(|| agent.empty_order())?)?;
         if !self.watchlist.has(node) {
             agent.let_idle(&mut order, self.options.lease, now);
         }
         self.witnesses.send(node, &mut order, now);
-        // A farewell comes with a lease, and so needs a heartbeat.
+        // A shutdown ack comes with a lease, and so needs a heartbeat.
         order.report_now |= order.witnesses.is_some() && agent.is_stopping();
         Some(order)
     }
@@ -163,19 +163,20 @@ impl Sessions {
         self.is_recovering |= self.witnesses.is_in_doubt();
         let is_first = agent.heard.is_none();
         let is_news = agent.handle_report(report, &self.options, is_leaving, now);
-        // Once the doubt has ended, a late report may name an IP that another Node has got since.
+        // Once the sets are confirmed, a late report may name an IP that has since moved to another Node.
         if is_first && self.witnesses.is_in_doubt() {
             agent.inherit_leased_ips();
         }
         is_news || was_in_doubt != self.witnesses.is_in_doubt()
     }
 
-    /// Why no IP could fail over now, with the remedy. A new leader first gives the witnesses time to report.
+    /// The reason why no IP could fail over now, with the remedy. A new leader first gives the witnesses time to
+    /// report.
     pub fn failover_blocker(&self, now: Instant) -> Option<String> {
         self.witnesses.blocker(now).filter(|_| now >= self.granted_end)
     }
 
-    /// Whether the ledger has active sessions that only a backup attests.
+    /// Whether the ledger has active sessions that come from a backup and are not confirmed.
     pub fn has_sessions_of_backup(&self) -> bool {
         let is_active = |it: &Agent| it.recorded.as_ref().is_some_and(|it| it.state == SessionState::Active);
         self.is_recovering && self.agents.values().any(|it| it.is_unconfirmed() && is_active(it))
@@ -186,7 +187,7 @@ impl Sessions {
         self.agents.iter().all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
     }
 
-    /// The sessions that the ledger should have otherwise. They must be [`recorded`](Sessions::recorded) before the next.
+    /// The sessions that differ from the ledger's. Call [`Sessions::recorded`] before the next proposal.
     pub fn propose(&mut self) -> Vec<(Name, Option<Session>)> {
         let differing = self.agents.iter_mut().filter(|(_, agent)| agent.wanted != agent.recorded);
         let propose = |(node, agent): (&Name, &mut Agent)| {
@@ -211,7 +212,7 @@ impl Sessions {
         }
     }
 
-    /// Updates the watchlist after [`assign`](Sessions::assign), and calls the idle agents on it.
+    /// Updates the watchlist after [`Sessions::assign`], and requests heartbeats from the idle agents on it.
     pub fn update_watchlist(&mut self, decided: &Placements, states: &[AddressState], now: Instant) {
         let placed = decided.addresses.iter().filter_map(|it| match &it.place {
             Place::On(node) => Some(node),
@@ -226,9 +227,9 @@ impl Sessions {
         }
     }
 
-    /// Assigns Egress IPs to the agents. Returns the state of each IP in `decided`.
+    /// Assigns egress IPs to the agents. Returns the state of each IP in `decided`.
     pub fn assign(&mut self, decided: &Placements) -> Vec<AddressState> {
-        // An address that has been on no Node is probed for again.
+        // An IP that was unplaced must be probed for again.
         for it in decided.addresses.iter().filter(|it| matches!(it.place, Place::Nowhere)) {
             self.hand_overs.remove(&it.address);
         }
@@ -293,7 +294,7 @@ impl Sessions {
 
     /// During a recovery, leaves an IP on the Node that has hosted it through the outage, and returns that Node.
     ///
-    /// Of several that claim it only one is right, so none loses it by another's word.
+    /// If several Nodes claim the IP, only one is right, so no claim revokes another.
     fn keep_inherited<'a>(
         &'a self,
         it: &Item,
@@ -352,7 +353,7 @@ impl Sessions {
         }
     }
 
-    /// The Node of a static Egress IP. Another Node does not get it, nor take it from this one, by listing it too.
+    /// The Node of a static egress IP. Another Node cannot take the IP, or block it, by listing it too.
     fn owner<'a>(
         address: IpAddr,
         owner: &Owner,
@@ -395,7 +396,7 @@ enum StaticOwnerError {
     Unlisted,
 }
 
-/// The state of an IP that is assigned to a Node, by the Node's report of it. `silence` says why that may be outdated.
+/// Derives an assigned IP's state from its Node's report. `silence` is the reason why that report may be stale.
 fn hosting_state(
     address: IpAddr,
     node: &Name,

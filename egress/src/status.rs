@@ -20,7 +20,7 @@ use crate::traffic::Traffic;
 /// The most faults, and the most withdrawn Nodes, that are shown for one IP.
 const SHOWN_MAX: usize = 3;
 
-/// The state of each Egress IP, and the time of its last transition.
+/// The state of each egress IP, and the time of its last transition.
 #[derive(Default)]
 pub struct AddressStates(Option<BTreeMap<(Name, IpAddr), Since>>);
 
@@ -75,7 +75,7 @@ impl AddressStates {
                     metrics.moves.get_or_create(&[("step", step)]).observe((instant - before.instant).as_secs_f64());
                 }
             }
-            // A new leader knows only when the ledger decided it.
+            // A new leader knows only the time of the placement.
             (key, Since { state, instant, faults, withdrawals, time: if self.0.is_some() { now } else { address.at } })
         });
         let all: BTreeMap<_, _> = all.collect();
@@ -102,7 +102,6 @@ impl AddressStates {
         self.0.is_some()
     }
 
-    /// The Node of each IP that is hosted.
     pub fn hosts(&self) -> HashMap<IpAddr, &Name> {
         let hosts = self.0.iter().flatten().filter_map(|((_, address), it)| match &it.state {
             AddressState::Carried(node) | AddressState::Impaired(node, _) => Some((*address, node)),
@@ -115,7 +114,7 @@ impl AddressStates {
         Some(self.0.as_ref()?.get(&(egress.clone(), address))?.state.realised(address))
     }
 
-    /// It is `None` before the first update.
+    /// `None` before the first update.
     pub fn describe(&self, sessions: &Sessions, health: &Health, now: Instant) -> Option<v1::DescribeResponse> {
         let session = |(node, agent): (&Name, &Agent)| v1::NodeSession {
             node: node.to_string(),

@@ -38,12 +38,13 @@ pub struct Term {
     node: Node,
     number: u64,
     gateway: Arc<Gateway>,
-    /// The coordinator has handled all that arrived before this time.
+    /// The coordinator has handled all inputs that arrived before this time.
     caught_up: watch::Sender<Instant>,
 }
 
 impl Term {
-    /// It does nothing until it is run. The ledger must be one that [`may_serve_agents`](crate::may_serve_agents).
+    /// Creates a term, which does nothing until it is run. The ledger must satisfy
+    /// [`may_serve_agents`](crate::may_serve_agents).
     pub fn new(node: Node, number: u64, gateway: Arc<Gateway>) -> Term {
         Term { node, number, gateway, caught_up: watch::Sender::new(Instant::now()) }
     }

@@ -14,16 +14,16 @@ pub struct Topology {
     version: u64,
 }
 
-/// What the agent of one stream has.
+/// The topology already sent on one stream.
 #[derive(Default)]
 pub struct Sent {
     digests: Vec<u64>,
-    /// The last version that it has got completely.
+    /// The last version that was sent completely.
     version: u64,
 }
 
 impl Sent {
-    /// Takes `NodeReport.topology_digests`.
+    /// Records `NodeReport.topology_digests`.
     pub fn handle_report(&mut self, digests: &[u64]) {
         if self.digests.is_empty() {
             self.digests.extend(digests.iter().take(PARTS));
@@ -31,7 +31,7 @@ impl Sent {
     }
 }
 
-/// How much an order may have.
+/// How much of the topology one order may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Portion {
     /// The topology in one piece, for an agent of an earlier release.
@@ -93,7 +93,8 @@ mod tests {
         v1::Topology { nodes: (0..nodes).map(node).collect(), networks, pools, ..Default::default() }
     }
 
-    /// A new leader sends its topology on a new stream. Returns the number of parts, and what the agent makes of them.
+    /// A new leader sends its topology on a new stream. Returns the number of parts, and the agent's resulting
+    /// topology.
     fn connect(agent: &mut Parts, whole: v1::Topology, portion: Portion) -> (usize, Option<v1::Topology>) {
         let (mut leader, mut sent, mut parts, mut joined) = (Topology::default(), Sent::default(), 0, None);
         sent.handle_report(&agent.digests());

@@ -30,13 +30,13 @@ pub struct Fault {
 
 #[derive(Default)]
 pub struct Traffic {
-    /// The reports that list any fault.
+    /// The reports with at least one fault.
     reports: BTreeMap<Name, TrafficReport>,
-    /// The Nodes that would list every stall.
+    /// The Nodes whose list of stalls is complete.
     complete: HashSet<Name>,
     /// The Nodes that cannot write their rules, with the error.
     rule_errors: BTreeMap<Name, String>,
-    /// Since when a Node has had no agent, or has had a stall for an IP that the Egress Node does not confirm.
+    /// The time since which a Node has had no agent, or a stall that the IP's Egress Node does not confirm.
     suspected: HashMap<(Name, Option<IpAddr>), Instant>,
     faults: BTreeMap<IpAddr, BTreeSet<Fault>>,
 }
@@ -98,7 +98,7 @@ impl Traffic {
                 else {
                     continue;
                 };
-                // A Node is believed only about its own traffic.
+                // A Node's report is trusted only for its own traffic.
                 let fault = if node == host {
                     Some(explain_at_host(stall, receivers.get(&stall.address).copied()))
                 } else if **node == *stall.pod_node && routes.ips_used_on(node).any(|it| it == address) {
@@ -130,7 +130,7 @@ impl Traffic {
 
     pub fn warnings_by_node(&self) -> BTreeMap<Name, BTreeSet<String>> {
         let mut warnings = BTreeMap::<_, BTreeSet<_>>::new();
-        // A Node's trouble is shown already.
+        // A Node's own error is already shown.
         for fault in self.faults.values().flatten().filter(|it| it.kind != TrafficFault::NoRules) {
             warnings.entry(fault.node.clone()).or_default().insert(fault.message.clone());
         }

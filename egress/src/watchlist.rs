@@ -1,7 +1,7 @@
 //! Selects the *watched* agents, which send fast heartbeats. All others are *idle* and send one every 10 s, which keeps
 //! the leader's load low in a large cluster.
 //!
-//! To *call* an idle agent is to ask it for a heartbeat at once. A *roll call* calls all of them.
+//! A *roll call* requests an immediate heartbeat from all idle agents.
 //!
 //! No clock and no I/O.
 
@@ -12,16 +12,15 @@ use holdfast_statemachine::Name;
 
 use crate::lease::Agent;
 
-/// In a cluster of no more Nodes, every agent is watched.
+/// Up to this number of Nodes, every agent is watched.
 pub const SMALL_CLUSTER: usize = 64;
 /// The least time between two roll calls. Otherwise heartbeats that are late under load would cause ever more load.
 const ROLL_CALL_PAUSE: Duration = Duration::from_secs(5);
 
 pub struct Watchlist {
     small_cluster: usize,
-    /// `None` stands for all.
+    /// `None` means all Nodes.
     watched: Option<BTreeSet<Name>>,
-    /// When all idle agents were last called.
     called: Option<Instant>,
 }
 
@@ -52,7 +51,7 @@ impl Watchlist {
         });
     }
 
-    /// Whether all idle agents are to be called now, because more of them may have failed.
+    /// Starts a roll call if idle agents may have failed too, and returns whether it did.
     ///
     /// Then the share of silent agents is known before a lease ends, and no IP is moved from one dead Node to the next.
     /// The failure of a few watched Nodes says nothing about the idle ones, and so costs no work for each of them.

@@ -19,9 +19,9 @@ use self::messages::{from_message, to_message};
 use crate::lease::{Agent, Identity, with_margin};
 use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
 
-/// A lone witness would keep its own addresses for ever if it failed.
+/// A lone witness would keep its own IPs forever if it were cut off.
 const MEMBERS_MIN: usize = 2;
-/// The least time between two changes of the sets, and between two roll calls that ask for the same.
+/// The minimum interval between two changes of the sets, and between two roll calls for the same moment.
 const CHANGE_PAUSE: Duration = Duration::from_secs(1);
 const CALL_PAUSE: Duration = Duration::from_millis(250);
 /// An agent that reports or answers nothing for this long counts as silent.
@@ -31,20 +31,20 @@ const VOUCHING_MAX: Duration = Duration::from_secs(10);
 /// The key of a set that an agent has reported. Such a set never becomes current, so it needs none.
 const NO_KEY: [u8; 32] = [0; 32];
 
-/// What an agent has reported on its latest stream.
+/// The witness state that an agent has reported on its latest stream.
 #[derive(Debug)]
 struct Testimony {
     identity: Identity,
     is_open: bool,
     heard: Instant,
-    /// It is `None` for an agent of an earlier release. Its successor cannot vouch before a leader has heard it.
+    /// `None` for an older agent. Its successor cannot vouch before it has reported to a leader.
     report: Option<v1::WitnessReport>,
-    /// Since when it has not vouched, and since when it has the generation of its report.
+    /// The time of its last vouch, and the time at which it first reported its current generation.
     quiet_since: Instant,
     generation_since: Instant,
-    /// When it last had not vouched for a whole lease, on this stream or an earlier one.
+    /// The last time at which it had not vouched for a whole lease, on this stream or an earlier one.
     last_quiet: Instant,
-    /// When the last roll call was sent that it has answered, and the order and time of one that it has not.
+    /// The send time of the last answered roll call, and the order number and send time of the pending one.
     answered: Option<Instant>,
     called: Option<(u64, Instant)>,
     has_config: bool,
@@ -53,23 +53,22 @@ struct Testimony {
 #[derive(Debug)]
 pub struct WitnessSets {
     cluster: u64,
-    /// All that may be in use, the oldest first.
+    /// All sets that may be in use, oldest first.
     sets: Vec<WitnessSet>,
     proposed: Option<Vec<WitnessSet>>,
-    /// When `sets` last changed.
     changed: Instant,
-    /// By this time all leases have ended that only a retired set has vouched for.
+    /// The time by which all leases vouched for by retired sets have ended.
     retired_leases_end: Instant,
-    /// Whether this cluster has recorded them. If not, the ledger may be restored and lack sets and sessions.
+    /// Whether this Raft cluster has recorded the sets. If not, the ledger may be restored and lack sets and sessions.
     are_own: bool,
-    /// Whether a Node that the ledger does not know of may renew a lease by them.
+    /// Whether a Node that is missing from the ledger may still renew a lease through these sets.
     is_in_doubt: bool,
     testimonies: HashMap<Name, Testimony>,
     /// The latest identity under each name.
     identities: HashMap<Name, Identity>,
-    /// Since when each member of each generation is known not to run.
+    /// The time since which each member of each generation is known to be down.
     gone: HashMap<(u64, Name), Instant>,
-    /// While in doubt: the Nodes that have reported each generation, and when the doubt could end at the earliest.
+    /// While a set is unconfirmed: the Nodes that reported each generation, and the earliest time of confirmation.
     reporters: HashMap<u64, BTreeSet<Name>>,
     earliest_confirmation: Instant,
     /// The members that an operator has excluded by a label.
@@ -99,7 +98,7 @@ impl WitnessSets {
         }
     }
 
-    /// While this is so, no Node may be given an address.
+    /// While this is true, no IP may be assigned to a new Node.
     pub fn is_in_doubt(&self) -> bool {
         self.is_in_doubt
     }
@@ -108,7 +107,6 @@ impl WitnessSets {
         self.sets.last().is_some_and(|set| set.members.iter().any(|it| it.node == *node))
     }
 
-    /// The members of all sets that may be in use.
     pub fn members(&self) -> impl Iterator<Item = &Name> {
         self.sets.iter().flat_map(|set| &set.members).map(|it| &it.node)
     }
@@ -118,7 +116,7 @@ impl WitnessSets {
         self.sets.iter().chain(self.proposed.iter().flatten()).flat_map(|set| &set.members).any(|it| it.node == *node)
     }
 
-    /// An agent of this identity runs now, so an earlier boot of its machine does not.
+    /// Records a running agent's identity, which proves that earlier boots of its machine have ended.
     pub fn note_identity(&mut self, node: &Name, identity: &Identity) {
         self.identities.insert(node.clone(), identity.clone());
     }
@@ -132,7 +130,6 @@ impl WitnessSets {
         self.identities.retain(|node, _| decided.nodes.contains_key(node));
     }
 
-    /// Takes the part of a heartbeat.
     pub fn handle_report(
         &mut self,
         node: &Name,
@@ -192,8 +189,9 @@ impl WitnessSets {
         self.sets.sort_by_key(|it| it.generation);
     }
 
-    /// Notes which members are gone, and begins roll calls for the Nodes whose leases have ended by `overdue`.
-    /// Returns whether the doubt has ended. It lasts at least until `granted_end`, when earlier leaders' grants end.
+    /// Records which members are gone, and starts roll calls for the leases that have ended by `overdue`. Returns
+    /// whether that confirms the sets, which cannot happen before `granted_end`, when the grants of previous leaders
+    /// end.
     pub fn review(
         &mut self,
         decided: &Placements,
@@ -201,7 +199,7 @@ impl WitnessSets {
         granted_end: Instant,
         now: Instant,
     ) -> bool {
-        // The label is the remedy for an agent that reports falsely, so nothing that it has said counts.
+        // The label is the remedy for an agent that reports falsely, so its reports are ignored.
         let is_excluded = |node: &Name| decided.nodes.get(node).is_some_and(Host::is_excluded_from_witnesses);
         if self.is_in_doubt {
             self.sets.retain(|set| self.reporters.get(&set.generation).is_none_or(|all| !all.iter().all(is_excluded)));
@@ -223,7 +221,7 @@ impl WitnessSets {
         self.excluded = self.members().filter(|node| is_excluded(node)).cloned().collect();
         let earliest_confirmation = self.changed.max(granted_end);
         self.earliest_confirmation = earliest_confirmation;
-        // Only an agent can tell of a set that is newer than the backup.
+        // Only an agent can report a set that is newer than the backup.
         let is_cleared =
             self.is_in_doubt && !self.testimonies.is_empty() && self.have_cleared(earliest_confirmation, now);
         self.is_in_doubt &= !is_cleared;
@@ -232,7 +230,7 @@ impl WitnessSets {
         is_cleared
     }
 
-    /// Whether there was a moment from `since` on at which no lease ran that witnesses had renewed.
+    /// Whether there was a moment at or after `since` at which no lease renewed by witnesses was valid.
     pub fn have_cleared(&self, since: Instant, now: Instant) -> bool {
         let since = since.max(self.changed).max(self.retired_leases_end);
         let spans = |set: &WitnessSet| set.members.iter().filter_map(|it| self.quiet_span(set, it, now)).collect();
@@ -244,7 +242,7 @@ impl WitnessSets {
         since <= now && spans.iter().flatten().map(|span| since.max(*span.start())).chain([since]).any(is_clear)
     }
 
-    /// The moments at which no lease ran that this member had vouched for.
+    /// The period in which no lease that this member vouched for was valid.
     fn quiet_span(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<RangeInclusive<Instant>> {
         match self.source(set, member, now)? {
             Source::Agent(it) if it.report.is_none() => Some(it.quiet_since + longest_lease(set)..=now),
@@ -253,7 +251,7 @@ impl WitnessSets {
         }
     }
 
-    /// An agent that still reports outweighs an operator's word that its Node is gone. An open stream does not.
+    /// An agent that still reports overrides an operator's mark that its Node is gone. An open stream alone does not.
     fn source(&self, set: &WitnessSet, member: &Witness, now: Instant) -> Option<Source<'_>> {
         let testimony = self.testimonies.get(&member.node).filter(|it| it.identity.boot == member.boot);
         let testimony = testimony.filter(|_| !self.excluded.contains(&member.node));
@@ -277,12 +275,11 @@ impl WitnessSets {
         blocking_quorum(set).checked_sub(1).map_or(Some(now), |last| ends.get(last).copied())
     }
 
-    /// Whether an agent that wants to stop is still a member of a set.
     pub fn has_stopping_member(&self, agents: &BTreeMap<Name, Agent>) -> bool {
         self.members().any(|node| agents.get(node).is_some_and(Agent::is_stopping))
     }
 
-    /// The row that the ledger should have instead. It must be [`recorded`](WitnessSets::recorded) before the next.
+    /// The row to propose, if it differs from the ledger's. Call [`WitnessSets::recorded`] before the next proposal.
     ///
     /// `blank` has the lease, a new key, and the wall-clock time as a generation that is above those of lost sets.
     pub fn propose(
@@ -332,7 +329,6 @@ impl WitnessSets {
         self.proposed = None;
     }
 
-    /// The members for which there is a roll call to send.
     pub fn to_call(&self, now: Instant) -> impl Iterator<Item = &Name> {
         self.members().filter(move |node| self.is_to_call(node, now))
     }
@@ -350,7 +346,7 @@ impl WitnessSets {
         (self.are_own && self.testimonies.get(node).is_some_and(lacks_config)) || self.is_to_call(node, now)
     }
 
-    /// Puts into an order what the agent has not heard yet.
+    /// Adds the unsent witness configuration and any roll call to an order.
     pub fn send(&mut self, node: &Name, order: &mut v1::NodeOrder, now: Instant) {
         let is_to_call = self.is_to_call(node, now);
         order.report_now |= is_to_call;
@@ -372,7 +368,7 @@ impl WitnessSets {
         }
     }
 
-    /// Why no lease can be cleared, with the remedy. `None` if a blocking quorum of each set responds.
+    /// The reason why no lease can be cleared, with the remedy. `None` if a blocking quorum of each set responds.
     pub fn blocker(&self, now: Instant) -> Option<String> {
         let mut unresponsive = BTreeSet::new();
         for set in &self.sets {
@@ -408,13 +404,13 @@ impl WitnessSets {
     }
 }
 
-/// By what the leader knows of a member.
+/// The leader's evidence about a member.
 enum Source<'a> {
     Agent(&'a Testimony),
     Gone(Instant),
 }
 
-/// How many members have one of every majority among them.
+/// The smallest number of members that intersects every majority.
 fn blocking_quorum(set: &WitnessSet) -> usize {
     set.members.len().div_ceil(2)
 }

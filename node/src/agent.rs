@@ -34,27 +34,27 @@ pub struct Options {
     pub run_dir: PathBuf,
     /// How long an ADD waits for the controller, or for a pending reservation.
     pub add_wait: Duration,
-    /// What is done about the Node's plugins and networks.
+    /// The installation of CNI plugins and network configurations.
     pub installation: Installation,
     /// The Egress gateway, if enabled.
     pub gateway: Option<GatewayOptions>,
-    /// Where metrics and health are served, as `host:port`.
+    /// The listen address for metrics and health, as `host:port`.
     pub metrics_listen: Option<String>,
 }
 
 impl Options {
-    /// Where the plugin looks for `data_dir` by default.
+    /// The plugin's default for `data_dir`.
     pub const DATA_DIR: &str = Directory::DEFAULT;
 }
 
-/// Takes all that the Egress gateway has made out of the kernel. This is refused while an agent runs.
+/// Removes the Egress gateway's state from the kernel. Fails while an agent is running.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     let _alone = Claim::take(run_dir, "boot")?;
     egress::cleanup(run_dir)
 }
 
-/// Runs the agent until it cannot go on, or until `stop` resolves. It may also be killed at any moment: that costs only
-/// the lease which it would have left to its successor.
+/// Runs the agent until it fails, or until `stop` resolves. It may also be killed at any moment: that only forfeits the
+/// restart lease.
 ///
 /// The futures are boxed, so that the agent is compiled in this crate, and not in the caller's.
 pub fn run(options: Options, stop: Pin<Box<dyn Future<Output = ()>>>) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
@@ -109,7 +109,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
     // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
     let session = async {
         JournalSync { group: group.clone(), journal, health, installation }.run(bell).await;
-        // A DaemonSet would start an agent again that has ended.
+        // A DaemonSet would restart an agent that exits.
         std::future::pending().await
     };
     tokio::select! {

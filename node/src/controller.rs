@@ -16,19 +16,19 @@ use parking_lot::Mutex;
 
 use crate::files::at;
 
-/// How long one replica may take. A leader answers within 2 s, even if it waits for something.
+/// The timeout for one replica. A leader responds within 2 s, even if the request is pending.
 pub const ANSWER: Duration = Duration::from_secs(3);
-/// What a TLS handshake may add to the time for connecting. Together they are one [`ANSWER`].
+/// The timeout of a TLS handshake. With the connect timeout, it adds up to [`RESPONSE_TIMEOUT`].
 const HANDSHAKE: Duration = Duration::from_secs(2);
-/// The most ends of one call.
+/// The most attachments in one Detach call.
 pub const DETACH_MAX: usize = 64;
-/// Longer than any pause between heartbeats. In a large cluster, pings would cost the leader as much as these do.
+/// Longer than any heartbeat interval. In a large cluster, pings would cost the leader as much as heartbeats.
 const PING_AFTER: Duration = Duration::from_secs(11);
 
-/// How the replicas are reached.
+/// The endpoints and credentials of the controller's replicas.
 #[derive(Clone, Debug)]
 pub struct Replicas {
-    /// All of them as `host:port`, because only the leader answers.
+    /// All replicas as `host:port`, because only the leader responds.
     pub endpoints: Vec<String>,
     /// The certificates, whose files are read again with each heartbeat.
     pub access: Access,
@@ -51,16 +51,16 @@ impl Replicas {
     }
 }
 
-/// Why a call to the controller failed.
+/// The error of a call to the controller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Undone {
-    /// It gave no answer to the question.
+    /// No replica gave a definite response.
     #[error("the Holdfast controller is unreachable: {0}")]
     Away(String),
-    /// Something is on its way.
+    /// The request is pending, and should be retried.
     #[error("{0}")]
     NotYet(String),
-    /// It said no.
+    /// The controller rejected the request.
     #[error("{0}")]
     Refused(String),
 }
@@ -69,7 +69,7 @@ impl From<ClientError> for Undone {
     fn from(error: ClientError) -> Undone {
         match error {
             ClientError::Refused { .. } | ClientError::Invalid { .. } => Undone::Refused(error.to_string()),
-            // A token that has expired, or a full disk, says nothing of an attachment.
+            // An expired token or a full disk is no rejection of the attachment.
             _ => Undone::Away(error.to_string()),
         }
     }
@@ -79,7 +79,7 @@ impl From<ClientError> for Undone {
 pub struct Controller {
     pub replicas: Replicas,
     pub agent: v1::AgentId,
-    /// The token that was read last, and the client that shows it.
+    /// The last token read, and the client that uses it.
     client: Mutex<(Option<String>, Arc<Client>)>,
     /// The ledger's names for the containers of attachments: see [`holdfast_api::sandbox`]. After a restart they come
     /// from the first heartbeat, which precedes every Detach.
@@ -88,7 +88,7 @@ pub struct Controller {
     pause_ms: AtomicU32,
 }
 
-/// What the controller has recorded for a sandbox.
+/// The controller's allocation for a sandbox.
 pub struct Attached {
     pub addresses: Vec<Address>,
     pub pod_uid: String,
@@ -112,12 +112,11 @@ impl Controller {
         credentials.map_or(Ok(()), |it| it.refresh().map(drop).map_err(io::Error::other))
     }
 
-    /// The pause before the next heartbeat.
     pub fn pause(&self) -> Duration {
         ipam_pause(self.pause_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the Node's attachments in the ledger, unless there are as many as expected.
+    /// Returns the Node's attachments in the ledger, unless their number equals `expected`.
     pub async fn heartbeat(&self, expected: Option<usize>, problems: &[String]) -> Result<Option<Vec<Record>>, Undone> {
         let request = v1::HeartbeatRequest {
             agent: Some(self.agent.clone()),
@@ -193,7 +192,7 @@ fn addresses(messages: &[v1::InterfaceAddress]) -> Option<Vec<Address>> {
     messages.iter().map(read).collect()
 }
 
-/// The record, after the ledger's name for its container. `None` for an attachment that no agent can have made.
+/// Returns the ledger's container name and the record. `None` for a malformed attachment.
 fn record(message: v1::heartbeat_response::Recorded) -> Option<(String, Record)> {
     let v1::Sandbox { id, network, pod_namespace: namespace, pod_name: name, pod_uid: uid, netns } = message.sandbox?;
     let v1::SandboxId { container, interface } = id?;

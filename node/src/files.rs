@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Names the file in an error.
+/// Adds the path to an error's message.
 pub fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Gives a file this content at once and durably, unless it has it already. A program that runs from it is not disturbed.
+/// Replaces a file atomically and durably, unless it already has this content. A running binary is not disturbed.
 pub fn put(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     if fs::read(path).is_ok_and(|present| present == content) {
         return Ok(());
@@ -30,7 +30,6 @@ pub fn put(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     write().map_err(at(path))
 }
 
-/// Removes a file if it is there.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(at(path)(error)),

@@ -23,13 +23,11 @@ use tokio::sync::watch;
 use crate::egress;
 use crate::ipam::journal::Journal;
 
-/// How the agent is doing.
+/// The agent's readiness and metrics.
 pub struct Health {
     /// Whether the controller accepted the last heartbeat.
     pub has_session: AtomicBool,
-    /// Why the agent is not ready.
     pub trouble: watch::Sender<Option<String>>,
-    /// The Egress gateway, if it is on.
     pub gateway: Option<Arc<egress::State>>,
     journal: Arc<Journal>,
     adds: Family<[(&'static str, &'static str); 1], Counter>,
@@ -48,7 +46,7 @@ impl Health {
         }
     }
 
-    /// Counts an ADD by how it ended.
+    /// Records the result and the duration of an ADD.
     pub fn added(&self, result: &'static str, took: Duration) {
         self.adds.get_or_create(&[("result", result)]).inc();
         self.add_seconds.observe(took.as_secs_f64());

@@ -9,7 +9,7 @@
 //! | `controller` | calls the leader |
 //! | `netlink` | programs links, routes, nftables and conntrack |
 //! | `bgp` | announces egress IPs to routers |
-//! | `egress` | hosts Egress IPs, and steers and SNATs their traffic |
+//! | `egress` | hosts egress IPs, and steers and SNATs their traffic |
 //! | `ipam` | serves ADD and DEL, and keeps the journal |
 //! | `health` | serves metrics and readiness |
 //! | `agent` | runs all of it |

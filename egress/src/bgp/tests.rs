@@ -1,4 +1,4 @@
-//! Tests of what the leader makes of the agents' BGP reports.
+//! Tests of the leader's handling of the agents' BGP reports.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! The queue of streams that wait for their welcome.
+//! The queue of streams that wait for their `Welcome`.
 //!
 //! A waiting stream costs nothing, and has no timeout. One is admitted for each first heartbeat that has been handled,
 //! so a slow leader admits slowly, and no agent gives up halfway.
@@ -11,21 +11,21 @@ use holdfast_statemachine::attachment::PutAgent;
 
 use crate::messages::Hello;
 
-/// The most streams between their welcome and their first heartbeat.
+/// The most streams between their `Welcome` and their first heartbeat.
 const IN_PROGRESS_MAX: usize = 250;
-/// After this long, the stream of a Node that may be dead makes room for another.
+/// After this timeout, the stream of a possibly dead Node gives up its slot.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Admission {
     waiting: BTreeMap<Name, (u64, Hello)>,
-    /// The Nodes in the order of their arrival. Some may no longer wait.
+    /// The Nodes in order of arrival. May contain Nodes that no longer wait.
     arrivals: VecDeque<Name>,
     in_progress: BTreeMap<Name, Instant>,
 }
 
 impl Admission {
-    /// Returns the Node's previous waiting stream, whose place this one takes.
+    /// Returns the Node's previous waiting stream, which this one replaces.
     pub fn enqueue(&mut self, stream: u64, hello: Hello) -> Option<u64> {
         let node = hello.agent.node.clone();
         let previous = self.waiting.insert(node.clone(), (stream, hello));
@@ -49,7 +49,7 @@ impl Admission {
         if self.in_progress.len() < IN_PROGRESS_MAX { self.arrivals.pop_front() } else { None }
     }
 
-    /// Takes a Node's stream out of the queue, in or out of turn.
+    /// Dequeues a Node's stream, regardless of its position.
     pub fn begin_admission(&mut self, node: &Name, now: Instant) -> Option<(u64, Hello)> {
         self.waiting.remove(node).inspect(|_| _ = self.in_progress.insert(node.clone(), now))
     }

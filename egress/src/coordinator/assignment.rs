@@ -63,7 +63,7 @@ impl Coordinator {
         self.routes.set_sources(sources);
     }
 
-    /// Learns from an agent's routes which shared ports an earlier leader has chosen.
+    /// Recovers a previous leader's choice of shared ports from an agent's routes.
     pub(super) fn adopt_shared_ports(&mut self, routes: &[v1::PodRoute]) {
         for route in routes {
             let others =
@@ -99,7 +99,7 @@ impl Coordinator {
         ));
     }
 
-    /// The pools that need more than an agent of an earlier release can do.
+    /// The pools that need a feature which older agents lack.
     pub(super) fn needed_features(&self) -> Needs {
         let routed = self.bgp.routed_pools().map(|pool| (pool.clone(), Feature::RoutedIps));
         let steered = self.decided.steered_pools().into_iter().map(|pool| (pool.clone(), Feature::Steering));
@@ -117,7 +117,7 @@ impl Coordinator {
         Some(described)
     }
 
-    /// `None` until then too, and until the Pods are listed.
+    /// `None` until every agent has reported or is lost, and the Pods are listed.
     pub fn explain_pod(&self, pod: &PodSelection, destination: Option<IpAddr>, now: Instant) -> Option<v1::PodEgress> {
         let Coordinator { decided, routes, health, states, traffic, .. } = self;
         let cluster = self.cluster.as_ref().filter(|_| states.has_begun())?;
@@ -126,7 +126,7 @@ impl Coordinator {
         Some(self.bgp.explain(explainer.pod(pod, destination), decided))
     }
 
-    /// Why traffic does not pass by an address that a Node hosts.
+    /// Finds the reason why a hosted egress IP passes no traffic.
     fn find_fault(
         &self,
         it: &Item,

@@ -1,4 +1,4 @@
-//! The engine that decides: it admits agents, grants first leases, detects lost Nodes, assigns IPs and routes Pods.
+//! The coordinator engine: admits agents, grants first leases, detects lost Nodes, assigns IPs and routes Pods.
 //!
 //! A *turn* is a batch of inputs, a read of the ledger if it needs one, and [`Coordinator::finish_turn`].
 //! A slow turn delays failovers and new Pods, but no renewal.
@@ -49,11 +49,11 @@ use crate::witnesses::WitnessSets;
 pub const TICK: Duration = Duration::from_millis(25);
 /// How often witnesses and faults are reviewed.
 const REVIEW: Duration = Duration::from_millis(500);
-/// While the agents' connections lag by more, unwatched agents are served only with each review.
+/// Above this lag of the agents' streams, unwatched agents are served only once per review.
 const LAG_MAX: Duration = Duration::from_millis(100);
 
 /// Whether a leader may serve agents from this ledger. Until its import ends, a restored one has the Egresses of its
-/// backup, so the agents must go on as without a leader.
+/// backup, so the agents must continue as in an outage.
 pub fn may_serve_agents(ledger: &Ledger) -> bool {
     ledger.tables().adoption().is_some_and(|row| row.complete)
 }
@@ -69,7 +69,7 @@ enum LedgerCopy {
 pub struct Coordinator {
     options: GatewayOptions,
     metrics: Metrics,
-    /// Draws the keys of witness sets.
+    /// Generates the keys of witness sets.
     random: StdRng,
     began: Instant,
     last_tick: Instant,
@@ -98,13 +98,14 @@ pub struct Coordinator {
     traffic: Traffic,
     calico_warnings: BTreeMap<Name, String>,
 
-    /// Whether the IPs have to be assigned again, and the Nodes for which there may be an order.
+    /// Whether the IPs must be reassigned, and the Nodes that may have a pending order.
     has_changed: bool,
     due: BTreeSet<Name>,
-    /// The same for unwatched agents, which wait for the next review and for their turn.
+    /// The same for unwatched agents, whose updates are deferred to the next review and rate-limited.
     has_deferred_change: bool,
     deferred: BTreeSet<Name>,
-    /// The rest of a round through all streams. It ends before the next begins, or frequent changes would starve some.
+    /// The streams left in the current round. A round ends before the next begins, or frequent changes would starve
+    /// some streams.
     round: Vec<Name>,
     is_round_due: bool,
 }
@@ -162,8 +163,8 @@ impl Coordinator {
         }
     }
 
-    /// `is_pod_running` says whether the API has an agent's Pod, by its UID, without a `deletionTimestamp`.
-    /// `now` must be read after the input was taken from its queue.
+    /// `is_pod_running` returns whether the API has an agent's Pod, by its UID, without a `deletionTimestamp`. `now`
+    /// must be read after the input was taken from its queue.
     pub fn handle_input(&mut self, input: Input, is_pod_running: impl Fn(&str) -> bool, now: Instant) {
         match input {
             Input::Opened { stream, hello } => self.handle_opened(stream, hello, now),
@@ -208,12 +209,12 @@ impl Coordinator {
         self.ledger_copy == LedgerCopy::Stale
     }
 
-    /// This only copies, because no entry is applied meanwhile.
+    /// Only copies, because Raft entries cannot be applied while the ledger is borrowed.
     pub fn read_ledger(&mut self, ledger: &Ledger) {
         (self.decided, self.ledger_copy) = (Placements::read(ledger, self.cluster.as_ref()), LedgerCopy::JustRead);
     }
 
-    /// Acts on the inputs so far, and on the time.
+    /// Processes the batch of inputs and any expired timers.
     pub fn finish_turn(&mut self, turn: Turn) -> Vec<Output> {
         self.follow_ledger();
         let is_tick = turn.now - self.last_tick >= TICK / 2;

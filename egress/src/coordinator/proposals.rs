@@ -19,7 +19,7 @@ use crate::sessions::Sessions;
 const FIRST_SESSIONS: Duration = Duration::from_mins(1);
 
 impl Coordinator {
-    /// Sessions count in the ledger once the Nodes with placements have them, so that turning them on moves nothing.
+    /// Keeps kubelet liveness until every Node with a placement has a session, so that enabling sessions moves no IP.
     pub(super) fn wanted_liveness(&self, now: Instant) -> Liveness {
         let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|it| !it.accepts_new_ips()));
         let is_early = || now - self.began < FIRST_SESSIONS && self.decided.addresses.iter().any(|it| waits(&it.place));
@@ -99,7 +99,7 @@ impl Coordinator {
             }
             (Rows::Witnesses, Proposal::Committed) => self.sessions.witnesses.recorded(now),
             (Rows::Exclusions, Proposal::Committed) => self.ledger_copy = LedgerCopy::Stale,
-            // An entry that would end a session must not keep a Node from its lease while nothing can fail over.
+            // A refused entry that would end a session must not block the Node's lease while nothing can fail over.
             (Rows::Sessions, Proposal::Refused) => self.sessions.withdraw_proposal(),
             (Rows::Witnesses, Proposal::Refused) => self.sessions.witnesses.withdraw_proposal(),
             (Rows::Exclusions, Proposal::Refused) => {}

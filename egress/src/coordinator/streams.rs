@@ -15,17 +15,17 @@ use crate::topology::{Portion, Sent};
 
 /// How long the watch may take to show that the Pod of a stopping agent is being deleted.
 const WATCH_LAG: Duration = Duration::from_secs(1);
-/// How many unwatched agents get an order that can wait, in one tick.
+/// The most unwatched agents that get a deferred order in one tick.
 const DEFERRED_MAX: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Stream {
     pub(super) id: u64,
     pod_uid: Option<String>,
-    /// Until when the reports of a stopping agent count as ordinary heartbeats.
+    /// Until this deadline, the reports of a stopping agent count as ordinary heartbeats.
     stop_deadline: Option<Instant>,
     topology: Sent,
-    /// The value last sent to it.
+    /// The last value sent on this stream.
     awaits_pods: Option<bool>,
     is_delegated: bool,
 }
@@ -107,7 +107,7 @@ impl Coordinator {
         self.sessions.close(node);
     }
 
-    /// The agent of a deleted Node is served until it has given everything up.
+    /// The agent of a deleted Node is served until it has released all its IPs.
     fn is_known(&self, node: &Name) -> bool {
         self.decided.nodes.contains_key(node)
             || self.sessions.agents.get(node).is_some_and(|it| it.may_hold.as_ref().is_none_or(|held| !held.is_empty()))
@@ -139,8 +139,9 @@ impl Coordinator {
         self.due.insert(node.clone());
     }
 
-    /// Whether no successor follows if this agent stops. If it stops although its Pod is not being deleted, its Node
-    /// has stopped it, and may be gone for minutes. Until that is clear, the stop is removed from the report.
+    /// Returns whether no new agent will start if this one stops. An agent that stops while its Pod is not being
+    /// deleted was stopped by its Node, which may be down for minutes. The stop is removed from the report until the
+    /// watch has had time to show a deletion.
     fn detect_shutdown(
         &mut self,
         node: &Name,
@@ -161,7 +162,7 @@ impl Coordinator {
         report.last_lease_ms.take_if(|_| now < *deadline).is_none()
     }
 
-    /// Only the agents' routes tell a new leader which Node has a static IP.
+    /// A new leader learns which Node has a static IP only from the agents' routes.
     fn admit_egress_nodes(&mut self, reporter: &Name, routes: &[v1::PodRoute], now: Instant) {
         for route in routes {
             let nodes = route.by_destination.iter().map(|it| &it.egress_node).chain([&route.egress_node]);
@@ -192,7 +193,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether it has changed.
+    /// Returns whether the Node's health has changed.
     fn record_health(&mut self, node: &Name, report: &mut v1::NodeReport, now: Instant) -> bool {
         if report.witness.is_none() && self.health.of(node).is_some() {
             self.health.retain(|other| other != node);
@@ -203,8 +204,8 @@ impl Coordinator {
         self.health.handle_report(node, health, idle, now) || has_new_peers
     }
 
-    /// Records that an agent's state has changed. A new leader does not watch the Node of a static IP yet, and its
-    /// first order would take that IP away unless it is assigned before.
+    /// Schedules an assignment after an agent's state has changed. A new leader does not watch the Node of a static IP
+    /// yet, and its first order would revoke that IP unless the assignment runs first.
     fn note_change(&mut self, node: &Name) {
         self.has_deferred_change = true;
         let may_hold = self.sessions.agents.get(node).is_some_and(|it| it.may_hold.iter().any(|all| !all.is_empty()));
@@ -234,7 +235,8 @@ impl Coordinator {
         }
     }
 
-    /// After its first grant, the renewer serves a watched Node for as long as this engine would grant its leases too.
+    /// After the first grant, delegates a watched Node to the renewer for as long as the coordinator would renew its
+    /// lease too.
     fn update_delegation(&mut self, node: &Name, order: Option<&v1::NodeOrder>, now: Instant) -> Option<StreamOutput> {
         let (stream, agent) = (self.streams.get_mut(node)?, self.sessions.agents.get(node)?);
         let Some(until) = agent.renewable_until(self.options.lease, now).filter(|_| self.sessions.watchlist.has(node))
@@ -255,7 +257,7 @@ impl Coordinator {
         let bgp = self.bgp.unsent(node);
         let has_more = has_routes || has_topology || awaits_pods.is_some() || bgp.is_some();
         let mut order = self.sessions.order(node, has_more, now)?;
-        // An agent would take routes without assignments to mean that it has none.
+        // An agent would interpret routes without assignments as an empty assignment.
         if let Some(agent) = self.sessions.agents.get(node).filter(|agent| agent.has_assignments()) {
             if has_topology {
                 let parts = if self.sessions.watchlist.has(node) { Portion::AllParts } else { Portion::SomeParts };

@@ -24,7 +24,7 @@ impl Coordinator {
         }
     }
 
-    /// Finds the Nodes for whose address Calico has taken an egress IP of a pool.
+    /// Finds the Nodes on which Calico has autodetected an egress IP as the Node's IP.
     pub(super) fn check_calico_addresses(&mut self) {
         let nodes = self.cluster.iter().flat_map(|it| &it.nodes);
         let detected: BTreeMap<_, _> =

@@ -157,7 +157,7 @@ fn traffic_is_dropped_and_reported_where_an_old_agent_would_give_it_a_wrong_sour
 const EGRESSES: [(&str, Balance); 3] =
     [("first", Balance::First), ("spread", Balance::Spread), ("zone", Balance::Zone)];
 
-/// What the leader is told, and what the agents have of its orders.
+/// A model of the leader's inputs, and of the routes that the agents have received.
 #[derive(Default)]
 struct World {
     pods: BTreeMap<IpAddr, PodAddress>,
@@ -194,7 +194,7 @@ impl World {
         all.collect()
     }
 
-    /// The sources that a Pod may have now, by the manual's words.
+    /// The sources that the manual allows for a Pod.
     fn allowed(&self, node: &Name, egress: &Name, before: Option<IpAddr>) -> Vec<&Exit> {
         let all: Vec<&Exit> = self.sources.get(egress).into_iter().flatten().collect();
         let zone = self.zones.get(node).filter(|_| &**egress == "zone");
@@ -290,7 +290,7 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
 }
 
 #[test]
-fn an_orphan_keeps_the_egress_that_its_node_reports_and_is_dropped_while_nobody_knows_it() {
+fn an_orphan_keeps_its_reported_egress_and_is_dropped_until_that_is_known() {
     let mut before = Routes::default();
     before.set_sources([("e".into(), vec![exit(1, "b")])].into());
     before.set_pod(pod_ip(1), Some(pod("a", Some("e"), None)));

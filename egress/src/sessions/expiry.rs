@@ -11,7 +11,7 @@ use super::{HAND_OVER, Sessions};
 use crate::lease::{Agent, with_margin};
 use crate::placements::Placements;
 
-/// For how long vanished agents keep their placements, once most of the others are back.
+/// How long vanished agents keep their placements after most of the others have returned.
 const MASS_FAILURE_GRACE: Duration = Duration::from_secs(10);
 /// A roll call takes a round trip. A lease that is not cleared after this long is reported.
 const OVERDUE: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ impl Sessions {
         self.next_expiry_check = suspicions.fold(now + SCAN_INTERVAL_MAX.min(lease / 3), Instant::min);
     }
 
-    /// Whether so many leases end about now that the fault is more likely the leader's own network.
+    /// Returns whether so many leases expire together that the fault is more likely in the leader's own network.
     fn detect_mass_failure(&mut self, now: Instant) -> bool {
         let count = |counts: &dyn Fn(&Agent) -> bool| self.agents.values().filter(|agent| counts(agent)).count();
         let (all, lease) = (count(&|agent| agent.may_host_ips() || has_vanished(agent)), self.options.lease);
@@ -69,7 +69,7 @@ impl Sessions {
         is_mass_failure
     }
 
-    /// Starts the roll calls for expired leases. Returns whether the doubt or the recovery after a restore has ended.
+    /// Starts the roll calls for expired leases. Returns whether the sets were confirmed, or a recovery has ended.
     fn poll_witnesses(&mut self, decided: &Placements, now: Instant) -> bool {
         let last_end = self.agents.values().filter(|it| has_expired(it, now)).map(|it| it.lost_at).max();
         let has_doubt_ended = self.witnesses.review(decided, last_end, self.granted_end, now);
@@ -79,7 +79,7 @@ impl Sessions {
         has_doubt_ended || has_recovered
     }
 
-    /// Returns whether there were any.
+    /// Returns whether any session has changed.
     fn end_cleared_sessions(&mut self, decided: &Placements, is_mass_failure: bool, now: Instant) -> bool {
         let mut has_changed = false;
         for (node, agent) in &mut self.agents {
@@ -105,7 +105,8 @@ impl Sessions {
         has_changed
     }
 
-    /// Notes the expired leases that the witnesses have not cleared, and why. Returns whether that has changed.
+    /// Records the expired leases that the witnesses have not cleared, with the reason. Returns whether that has
+    /// changed.
     fn report_overdue(&mut self, now: Instant) -> bool {
         let overdue = self.agents.iter().filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE);
         let overdue: BTreeSet<Name> = overdue.map(|(node, _)| node.clone()).collect();

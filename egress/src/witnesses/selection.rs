@@ -13,7 +13,7 @@ use crate::placements::{Host, Placements};
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 impl WitnessSets {
-    /// The set that is to replace the current one, if that no longer fits.
+    /// The next set, if the current one must be replaced.
     pub(super) fn next_set(
         &self,
         agents: &BTreeMap<Name, Agent>,
@@ -54,7 +54,7 @@ impl WitnessSets {
             && decided.nodes.get(&it.node).is_some_and(is_usable)
     }
 
-    /// The present members that still serve, and others from the zones that have the fewest.
+    /// Keeps the current members that are still eligible, and fills up from the zones with the fewest members.
     fn choose(&self, decided: &Placements, serves: impl Fn(&Witness) -> bool) -> Vec<Witness> {
         let present = self.sets.last().into_iter().flat_map(|set| &set.members);
         let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();

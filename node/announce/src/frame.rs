@@ -10,7 +10,7 @@ use etherparse::{
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
-/// The flags of an advertisement that replaces what a neighbour remembers.
+/// The flags of an advertisement that overrides a neighbour cache entry.
 const OVERRIDE: [u8; 4] = [0x20, 0, 0, 0];
 /// The type and length of the option that has the target's MAC address.
 const TARGET_MAC: [u8; 2] = [2, 1];
@@ -37,13 +37,13 @@ pub fn probe(mac: [u8; 6], address: IpAddr) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The addresses of an ARP packet's sender.
+/// The sender's IP and MAC address in an ARP packet.
 pub fn arp_sender(packet: &[u8]) -> Option<(IpAddr, [u8; 6])> {
     let arp = ArpPacketSlice::from_slice(packet).ok()?;
     Some((<[u8; 4]>::try_from(arp.sender_protocol_addr()).ok()?.into(), arp.sender_hw_addr().try_into().ok()?))
 }
 
-/// The addresses that an ICMP message of IPv6 advertises, if it does.
+/// The target IP and MAC address in a neighbour advertisement. `None` for other messages.
 pub fn advertiser(message: &[u8]) -> Option<(IpAddr, [u8; 6])> {
     let ([icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, ..], body) = message.split_first_chunk::<8>()? else { return None };
     let (target, options) = body.split_first_chunk::<16>()?;

@@ -1,4 +1,4 @@
-//! Gratuitous ARP, unsolicited neighbour advertisements and address probes, for Pod IPs and Egress IPs.
+//! Gratuitous ARP, unsolicited neighbour advertisements and address probes, for Pod IPs and egress IPs.
 
 pub mod frame;
 pub mod probe;
@@ -11,14 +11,14 @@ use nix::ifaddrs::getifaddrs;
 use nix::libc::ARPHRD_ETHER;
 use nix::sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, sendto, socket};
 
-/// Sends frames in the network namespace in which it was opened. Closing it takes the kernel some milliseconds.
+/// A packet socket in the network namespace in which it was opened. Closing it takes the kernel some milliseconds.
 pub struct Lan(OwnedFd);
 
 /// Makes a frame from an interface's MAC address, and an IP address.
 pub type Frame = fn([u8; 6], IpAddr) -> io::Result<Vec<u8>>;
 
 impl Lan {
-    /// Needs the capability `NET_RAW`.
+    /// Opens the socket. Needs the capability `NET_RAW`.
     pub fn open() -> io::Result<Lan> {
         Ok(Lan(socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?))
     }
@@ -26,7 +26,7 @@ impl Lan {
     /// Sends each frame on its interface, and returns the first error.
     pub fn send<'a>(&self, frames: impl IntoIterator<Item = (&'a str, Frame, IpAddr)>) -> io::Result<()> {
         let links = getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?)));
-        // Only Ethernet has neighbours that remember a MAC address.
+        // Only Ethernet links have neighbour caches to update.
         let links: Vec<(String, LinkAddr)> = links.filter(|(_, link)| link.hatype() == ARPHRD_ETHER).collect();
         let mut result = Ok(());
         for (interface, frame, address) in frames {

@@ -19,7 +19,7 @@ use crate::{Frame, Lan, frame};
 /// As many probes as RFC 5227 sends, so that one lost frame hides no host.
 const PROBES: u32 = 3;
 
-/// The hosts that answered, by the address that each has.
+/// The MAC address of the host that answered for each IP.
 pub type Hosts = BTreeMap<IpAddr, [u8; 6]>;
 
 /// Probes for addresses on an interface of this network namespace, and listens for `wait` in all, or until each address

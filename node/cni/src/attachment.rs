@@ -16,7 +16,7 @@ use crate::error::{Code, Error};
 /// The longest message on the agent's socket, in bytes.
 pub const MESSAGE_MAX: u64 = 64 << 10;
 
-/// Names an attachment of a Node. Its text is the name of its files.
+/// The ID of an attachment on a Node. Its string form is the name of the attachment's files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct AttachmentId {
@@ -25,7 +25,7 @@ pub struct AttachmentId {
 }
 
 impl AttachmentId {
-    /// Checks both names as the specification and Linux do. So neither can lead out of a directory.
+    /// Validates both names as the CNI specification and Linux do, which also prevents path traversal.
     pub fn new(container: &str, interface: &str) -> Result<AttachmentId, Error> {
         let wrong = |name, value, allowed| Err(Code::InvalidVariable.not_allowed(name, format!("{value:?}"), allowed));
         let is_plain = container.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
@@ -92,20 +92,20 @@ impl fmt::Display for Pod {
     }
 }
 
-/// An ADD.
+/// A CNI ADD request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Add {
     /// The attachment.
     pub id: AttachmentId,
-    /// Its Pod.
+    /// The attachment's Pod.
     pub pod: Pod,
-    /// The name of its network.
+    /// The name of the CNI network.
     pub network: String,
     /// `CNI_NETNS`. In a [`Record`] it is empty if the agent could not see the namespace.
     pub netns: String,
     /// The pools that the network names.
     pub pools: Vec<String>,
-    /// The addresses that are asked for by name.
+    /// The explicitly requested addresses.
     pub requested: Vec<IpAddr>,
 }
 
@@ -137,13 +137,13 @@ pub struct Conflict {
 /// An attachment in the agent's journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// What was asked.
+    /// The ADD request.
     pub add: Add,
-    /// What was answered.
+    /// The allocated addresses.
     pub addresses: Vec<Address>,
-    /// The Node's boot at that time.
+    /// The Node's boot ID at the time of the ADD.
     pub boot: String,
-    /// When it was written.
+    /// The time at which the record was written.
     pub began: SystemTime,
     /// Whether the controller is known to have recorded it.
     pub recorded: bool,

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::attachment::AttachmentId;
 use crate::error::{Code, Error};
 
-/// The supported versions of the specification. They sort as texts.
+/// The supported versions of the CNI specification. They sort as strings.
 pub const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 const NEWEST: &str = VERSIONS[VERSIONS.len() - 1];
 /// The longest configuration, in bytes. That of a GC lists all attachments of the Node.
@@ -20,22 +20,22 @@ const INPUT_MAX: u64 = 4 << 20;
 /// `CNI_COMMAND`. [`run`] answers VERSION by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// An attachment begins.
+    /// Creates an attachment.
     Add,
-    /// An attachment has ended.
+    /// Deletes an attachment.
     Del,
-    /// Is an attachment as it was?
+    /// Verifies an attachment.
     Check,
-    /// Attachments that are not listed may have ended.
+    /// Deletes stale attachments.
     Gc,
-    /// Can ADD be served?
+    /// Reports whether the plugin can serve ADD.
     Status,
 }
 
-/// One call of a plugin.
+/// One invocation of a CNI plugin.
 #[derive(Debug)]
 pub struct Call {
-    /// What is wanted.
+    /// `CNI_COMMAND`.
     pub command: Command,
     /// `cniVersion`, which is one that has the command. For DEL, which has no result, it is always the newest.
     pub version: &'static str,
@@ -43,7 +43,7 @@ pub struct Call {
     pub config: Value,
 }
 
-/// A variable of the environment that must be there.
+/// Reads a required environment variable.
 pub fn variable(name: &str) -> Result<String, Error> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty());
     value.ok_or_else(|| {
@@ -108,7 +108,7 @@ impl Call {
     }
 }
 
-/// Each item of a result's `ips` names its IP version before 1.0.0, and not since.
+/// Adds the IP `version` to each item of `ips` for CNI versions before 1.0.0, and removes it for later ones.
 fn in_format_of(version: &str, mut result: Value) -> Value {
     let ips = result.get_mut("ips").and_then(Value::as_array_mut);
     for ip in ips.into_iter().flatten().filter_map(Value::as_object_mut) {

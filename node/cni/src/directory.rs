@@ -22,7 +22,7 @@ impl Directory {
         self.0.join("add.sock")
     }
 
-    /// The socket on which the agent learns that the spool has something new.
+    /// The socket that notifies the agent of new files in the spool.
     pub fn bell(&self) -> PathBuf {
         self.0.join("spool.sock")
     }
@@ -81,12 +81,12 @@ impl Directory {
 
     /// Ends an attachment. This never waits for the agent.
     ///
-    /// The file's name says everything, so it cannot be torn, and it needs no block of a full disk.
+    /// The file is empty, so it cannot be torn, and it needs no data block on a full disk.
     pub fn end(&self, id: &AttachmentId) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(self.spool())?;
         File::create(self.spool().join(id.to_string()))?;
         File::open(self.spool())?.sync_all()?;
-        // An agent that does not hear this finds the file with its next heartbeat.
+        // If the notification is lost, the agent finds the file with its next heartbeat.
         drop(self.ring());
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Directory {
         socket.send_to(b"\n", self.bell())
     }
 
-    /// Whether the spool has the end of an attachment.
+    /// Whether the spool has a DEL for this attachment.
     pub fn has_ended(&self, id: &AttachmentId) -> io::Result<bool> {
         self.spool().join(id.to_string()).try_exists()
     }
@@ -108,7 +108,7 @@ impl Directory {
     }
 }
 
-/// The attachments that the files of a folder are named after.
+/// Parses the names of a folder's files as attachment IDs.
 fn named_in(folder: &Path) -> io::Result<BTreeSet<AttachmentId>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),

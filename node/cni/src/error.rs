@@ -41,12 +41,12 @@ impl Code {
     }
 }
 
-/// Why a call failed.
+/// The error result of a CNI call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Error {
     /// A [`Code`]. It is a number, so that a plugin can pass on the codes of a newer agent.
     pub code: u32,
-    /// The whole reason. `kubectl describe pod` shows it.
+    /// The full message. `kubectl describe pod` shows it.
     pub msg: String,
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use rustix::fs::{FsWord, statfs};
 use rustix::io::Errno;
 
-/// The file system of namespaces: `NSFS_MAGIC` of statfs(2).
+/// The file system type of namespaces in statfs(2).
 const NSFS: FsWord = 0x6e73_6673;
 
 /// Whether a network namespace exists. `None` if this process cannot tell.

@@ -23,7 +23,7 @@ impl Node {
         Node(Directory(folder.path().to_owned()), folder)
     }
 
-    /// What the plugin prints. The configuration is completed with what it lacks.
+    /// Runs the plugin and returns its output. Missing fields of the configuration get defaults.
     fn call(&self, command: &str, mut config: Value, variables: &[(&str, &str)]) -> Value {
         if config["ipam"]["agentDir"].is_null() {
             config["ipam"]["agentDir"] = json!(self.0.0);
@@ -41,7 +41,7 @@ impl Node {
         printed
     }
 
-    /// What the agent is asked, and what the plugin makes of its answer.
+    /// Returns the request that the agent receives, and the plugin's result.
     fn add(self, config: Value, arguments: &str, answer: Value) -> (Value, Value) {
         let listener = UnixListener::bind(self.0.socket()).expect("listens");
         let agent = std::thread::spawn(move || {
@@ -174,7 +174,7 @@ fn del_succeeds_with_any_configuration() {
 }
 
 #[test]
-fn gc_ends_only_what_is_of_its_network_not_listed_and_older() {
+fn gc_ends_only_older_unlisted_attachments_of_its_network() {
     let (node, before) = (Node::new(), SystemTime::UNIX_EPOCH);
     let gone = node.path("gone");
     node.record("listed", "pods", before, &gone);

@@ -31,9 +31,9 @@ use super::peering::{HOLD_SECONDS_MIN, Peering};
 const RESTART_SECONDS_MAX: u16 = 4095;
 /// Stands for a 4-byte ASN where only 2 bytes fit (RFC 6793).
 const AS_TRANS: u16 = 23_456;
-/// What routers give the routes that they learn by eBGP.
+/// The default `LOCAL_PREF` of routes learnt by eBGP.
 const LOCAL_PREF: u32 = 100;
-/// Some routers take the two highest values for infinity.
+/// Some routers treat the two highest values as infinity.
 const MED_MAX: u32 = u32::MAX - 2;
 
 /// A message of a router, other than a NOTIFICATION.
@@ -105,12 +105,12 @@ pub fn open(peering: &Peering, has_restarted: bool, restart_time: Duration) -> B
     BgpMessage::Open(BgpOpenMessage::new(asn, peering.hold_seconds, peering.router_id, [capabilities]))
 }
 
-/// What a router's OPEN offers.
+/// The capabilities in a router's OPEN.
 #[derive(Clone, Copy, Default)]
 pub struct Capabilities {
     pub four_octet_as: bool,
     pub graceful_restart: bool,
-    /// For how long it forwards through a restart of its own. It is zero for a mere helper.
+    /// How long the router keeps forwarding during its own restart. Zero if it is only a helper.
     pub restart_time: Duration,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | module | does |
 //! |---|---|
-//! | `error` | says why a session has ended |
+//! | `error` | lists the session errors |
 //! | `peering` | validates the configuration of one session |
 //! | `other_daemon` | finds the sessions of the Node's own daemon |
 //! | `socket` | connects, with TCP MD5 |
@@ -22,7 +22,7 @@
 //! |---|---|
 //! | hangs, or loses power or its link | after the hold time, because RFC 8538 is not offered |
 //! | crashes | after the usual restart time |
-//! | stops for good | at once, on its NOTIFICATION |
+//! | stops permanently | at once, on its NOTIFICATION |
 //! | stops for a restart | after the longer restart time, unless its successor announces them again |
 
 mod error;

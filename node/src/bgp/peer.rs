@@ -34,7 +34,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(500);
 const OTHER_DAEMON_TIMEOUT: Duration = Duration::from_mins(2);
 const OTHER_DAEMON_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What the speaker's callers have asked for.
+/// The speaker's desired state.
 #[derive(Default)]
 pub struct Desired {
     pub config: BgpConfig,

@@ -13,7 +13,7 @@ const TCP_MD5SIG_MAXKEYLEN: usize = 80;
 /// The least hold time that BGP allows, and the default.
 pub const HOLD_SECONDS_MIN: u16 = 3;
 
-/// It has no `Debug`, so that the password reaches no log.
+/// Does not implement `Debug`, so that the password is never logged.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Peering {
     pub local_asn: u32,

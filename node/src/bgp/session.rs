@@ -81,7 +81,7 @@ impl<'a> BgpSession<'a> {
         Ok(())
     }
 
-    /// Queues what differs from the last call. The first call ends with the End-of-RIB.
+    /// Queues UPDATEs for the changes since the last call. The first call ends with the End-of-RIB.
     pub fn announce(&mut self, routes: &Routes) {
         let mut routes = routes.clone();
         routes.retain(|address, _| self.peering.carries(*address));
@@ -147,7 +147,7 @@ impl<'a> BgpSession<'a> {
         self.next_keepalive = Some(Instant::now() + self.hold_time / 3);
     }
 
-    /// Sends what is queued or due, until the router's next message is complete.
+    /// Sends queued messages and KEEPALIVEs until the router's next message is complete.
     async fn receive(&mut self) -> Result<Received, Error> {
         loop {
             if let Some(received) = messages::take(&mut self.inbox)? {
@@ -156,7 +156,7 @@ impl<'a> BgpSession<'a> {
             }
             let (hold_ends, keepalive) = (self.hold_ends, self.next_keepalive);
             let (mut reader, mut writer) = self.stream.split();
-            // The hold timer comes last, because what has arrived while this thread did not run still counts.
+            // The hold timer comes last, because messages that arrived while this thread was descheduled still count.
             tokio::select! {
                 biased;
                 written = writer.write(&self.outbox), if !self.outbox.is_empty() => {

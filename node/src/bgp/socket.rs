@@ -15,10 +15,10 @@ use super::peering::Peering;
 
 /// Linux retransmits a SYN after 1 s. After that, a new connection is faster than the next retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Ends a connection whose router sends KEEPALIVEs but does not read, which bounds what waits to be sent.
+/// Ends a connection whose router sends KEEPALIVEs but does not read. That bounds the send buffer.
 const SEND_TIMEOUT_MS: u32 = 10_000;
 
-/// By this `SO_PRIORITY`, which no TOS maps to, nftables tells the speaker's connections from another daemon's.
+/// nftables recognises the speaker's connections by this `SO_PRIORITY`, to which no TOS maps.
 pub const SOCKET_PRIORITY: i32 = 5;
 
 /// The size of `struct tcp_md5sig`, and the offsets of `tcpm_keylen` and `tcpm_key`. It begins with the peer's address.

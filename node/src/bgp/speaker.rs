@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::peer::{self, Desired, Stop};
 use super::status::Statuses;
 
-/// It has a thread of its own, so that no work of the agent delays a KEEPALIVE. Only [`Speaker::stop`] blocks.
+/// The BGP speaker. It has its own thread, so that no other work delays a KEEPALIVE. Only [`Speaker::stop`] blocks.
 #[derive(Clone)]
 pub struct Speaker {
     desired: watch::Sender<Desired>,
@@ -67,7 +67,7 @@ impl Speaker {
         self.statuses.listen(Box::new(listener));
     }
 
-    /// Ends all sessions for good. The routers keep the routes for `restart`, or else drop them at once.
+    /// Ends all sessions permanently. The routers keep the routes for `restart`, or else drop them at once.
     ///
     /// A restart takes about half a second, and under 5 s if a router does not answer.
     pub fn stop(&self, restart: Option<Duration>) {
@@ -80,7 +80,7 @@ impl Speaker {
     }
 }
 
-/// Runs one task for each peer. That of a changed peer starts when its previous one has closed its session.
+/// Runs one task for each peer. A changed peer's new task starts after the old one has closed its session.
 async fn run(mut desired: watch::Receiver<Desired>, statuses: Arc<Statuses>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     let watched = desired.clone();

@@ -67,7 +67,7 @@ fn expect_error(speaker: &Speaker, words: &str) {
 
 struct Router {
     stream: TcpStream,
-    /// What the speaker's OPEN asks for, in seconds.
+    /// The restart time in the speaker's OPEN, in seconds.
     restart_time: u16,
 }
 
@@ -152,7 +152,7 @@ fn only_a_planned_restart_has_a_long_restart_time() {
 }
 
 #[test]
-fn a_failed_session_says_why_and_begins_again() {
+fn a_failed_session_reports_its_error_and_reconnects() {
     let (speaker, listener) = start();
     Router::accept(&listener, 65_002).expect(NOTIFICATION, "02 02");
     expect_error(&speaker, "the router has ASN 65002, but the BGPPolicy says 65001");

@@ -25,15 +25,15 @@ use crate::bgp::Speaker;
 use crate::files;
 use crate::netlink::ip::Family;
 
-/// The route link of a Node that only has the speaker. Calico would take an address on it for the Node's own, unless
-/// the name begins with `veth`.
+/// The route link of a Node that only has the speaker. Calico would autodetect an address on it as the Node's IP,
+/// unless the name begins with `veth`.
 const OWN_LINK: &str = "veth-holdfast";
 /// No daemon reads that link, so its addresses may outlast the lease, and need few renewals.
 const LINGER: Duration = Duration::from_secs(30);
-/// The pause while there is nothing to renew.
+/// The wake-up interval while there is nothing to renew.
 const IDLE: Duration = Duration::from_mins(1);
 
-/// What the fence lets through, and until when.
+/// The IPs that the fence allows, and the end of their lease.
 #[derive(Clone)]
 struct Permit {
     carried: Epochs,
@@ -70,12 +70,12 @@ impl Permits {
     }
 }
 
-/// How the Node advertises, for its health checks.
+/// The advertiser's status, for the health checks.
 #[derive(Default)]
 pub struct Advertising {
     /// The name of the route link. Without one, no IP is routed.
     pub link: Option<String>,
-    /// Why no router would learn a route, for IPv4 and for IPv6.
+    /// The reason why no router would learn a route, for IPv4 and for IPv6.
     pub faults: [Option<String>; 2],
     pub peers: Vec<BgpPeerStatus>,
     /// Whether a router would drop the routes of hosted IPs while the agent restarts.
@@ -90,7 +90,7 @@ pub struct Advertiser {
     /// The link for the Node's own daemon.
     route_link: Option<String>,
     config: BgpConfig,
-    /// Keeps the configuration for a successor in this boot, which may find no leader.
+    /// The saved configuration, for the next agent in this boot, which may find no leader.
     file: PathBuf,
     peering: Peering,
 }
@@ -147,7 +147,8 @@ impl Advertiser {
         (self.config, self.peering) = (config, Peering::new(Instant::now()));
     }
 
-    /// Names the routed IPs that have their SNAT. Returns those that the kernel refuses, which are not advertised.
+    /// Sets the routed IPs whose SNAT rules are programmed. Returns the IPs that the kernel rejects, which are not
+    /// advertised.
     pub fn host(&self, hosted: Placed, is_any_missing: bool) -> Vec<(IpAddr, io::Error)> {
         let mut routes = self.routes.lock();
         routes.hosted = Some(hosted);
@@ -173,18 +174,17 @@ impl Advertiser {
         Advertising { link: self.link().map(str::to_owned), faults, peers, lacks_restart_helper }
     }
 
-    /// See [`Speaker::yield_routers`].
     pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
         self.speaker.yield_routers(routers);
     }
 
-    /// When [`Advertiser::advertising`] may change by the time alone.
+    /// The next time at which [`Advertiser::advertising`] may change without an event.
     pub fn due(&self, now: Instant) -> Option<Instant> {
         self.peering.due(now)
     }
 }
 
-/// It has a directory of its own, because [`files::put`] allows one writer in each.
+/// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
 fn file(run_dir: &Path) -> PathBuf {
     run_dir.join("bgp/config")
 }
@@ -194,8 +194,8 @@ struct Routes {
     lifetimes: Lifetimes,
     linger: Duration,
     permit: Permit,
-    /// It is `None` until the data plane has found what a predecessor has left. An announcement before that would end
-    /// the graceful restart without those routes.
+    /// `None` until the data plane has read the previous agent's state. An earlier announcement would end the graceful
+    /// restart without those routes.
     hosted: Option<Placed>,
     announced: Option<Epochs>,
 }
@@ -213,13 +213,12 @@ impl Routes {
         self.lifetimes.set(wanted, end + self.linger, is_forced)
     }
 
-    /// When the lease of the advertised IPs ends.
     fn end(&self) -> Option<Instant> {
         self.permit.end.filter(|_| self.announced.as_ref().is_some_and(|all| !all.is_empty()))
     }
 }
 
-/// `None` among the permits says that the hosted IPs have changed.
+/// `None` on the channel signals that the hosted IPs have changed.
 fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
     let mut due = Instant::now() + IDLE;
     loop {
@@ -236,7 +235,7 @@ fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
         let now = Instant::now();
         due = [routes.end(), routes.lifetimes.due(now)].into_iter().flatten().fold(now + IDLE, Instant::min);
     }
-    // The kernel goes on forwarding for the rest of the last lease, which may be the restart lease.
+    // The kernel keeps forwarding for the rest of the last lease, which may be the restart lease.
     let mut routes = shared.lock();
     routes.update(true);
     routes.speaker.stop(routes.end().map(|end| end.saturating_duration_since(Instant::now())));

@@ -1,4 +1,4 @@
-//! Duplicate address detection for an Egress IP, followed by gratuitous ARP or neighbour advertisements.
+//! Duplicate address detection for an egress IP, followed by gratuitous ARP or neighbour advertisements.
 
 use std::time::{Duration, Instant};
 
@@ -6,39 +6,36 @@ use holdfast_announce::{Frame, frame};
 
 use crate::netlink::ip::Mac;
 
-/// How many probes are sent, and how many announcements.
+/// The number of probes, and of announcements.
 const TIMES: u8 = 3;
-/// How long an answer to each probe may take, unless the lease is short.
+/// The timeout of each probe, unless the lease is short.
 pub const PROBE: Duration = Duration::from_millis(50);
-/// The pause between announcements.
 const ANNOUNCEMENT: Duration = Duration::from_millis(200);
-/// The pause after another host has claimed the address.
+/// The delay after another host has claimed the IP.
 const CONFLICT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// So many probes are still to be sent.
+    /// Probing, with this many probes left.
     Probing(u8),
-    /// Nobody else has the address, so it may be installed.
+    /// No other host has the IP, so it may be installed.
     Clear,
-    /// It is installed, and so many announcements are still to be sent.
+    /// Installed, with this many announcements left.
     Carried(u8),
 }
 
 pub struct Claim {
     pub epoch: u64,
     pub phase: Phase,
-    /// Where frames are sent. There is none for a static or routed address, and before the Node has looked for one.
+    /// The interface for probes and announcements. `None` for a static or routed IP, and until one is chosen.
     pub interface: Option<String>,
     /// The MAC address of the link, which the neighbours have learnt.
     pub mac: Option<Mac>,
     /// Whether the Node advertises a route to the address, instead of answering for it on a LAN.
     pub is_routed: bool,
-    /// How long an answer to each probe may take.
     pub patience: Duration,
-    /// Why the Node does not host the address. It stays set during retries.
+    /// The reason why the Node does not host the IP. It stays set during retries.
     pub obstacle: Option<String>,
-    /// No frame is sent before this.
     next: Instant,
 }
 
@@ -58,7 +55,7 @@ impl Claim {
         !matches!(self.phase, Phase::Probing(_))
     }
 
-    /// When [`advance`](Claim::advance) has something to do.
+    /// The time of the next call to [`Claim::advance`].
     pub fn due(&self) -> Option<Instant> {
         (self.interface.is_some() && !matches!(self.phase, Phase::Clear | Phase::Carried(0))).then_some(self.next)
     }
@@ -89,7 +86,7 @@ impl Claim {
         }
     }
 
-    /// The address is on its interface, newly or again.
+    /// Call after the IP was added to its interface.
     pub fn announce(&mut self) {
         (self.phase, self.obstacle, self.next) = (Claim::CARRIED, None, self.next.min(Instant::now()));
     }

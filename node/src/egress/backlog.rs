@@ -13,7 +13,7 @@ use super::desired_state::{DesiredState, by_address};
 const BURST: Duration = Duration::from_secs(5);
 /// While the churn lasts, every third gap is long enough for a very large dump or a very busy Node.
 const GAPS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(3), Duration::from_secs(9)];
-/// How long unknown sources are still held back after the last awaited Pod. The next one then costs no transaction.
+/// How long unknown sources stay on hold after the last awaited Pod, so that the next Pod needs no transaction.
 const LINGER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub struct Backlog {
     lingers_until: Option<Instant>,
     /// The first and the last transaction since the last gap.
     burst: Option<(Instant, Instant)>,
-    /// Which gap is next.
+    /// The index of the next gap in [`GAPS`].
     gap: usize,
 }
 
@@ -51,7 +51,7 @@ impl Backlog {
         self.orders.push(order);
     }
 
-    /// When [`Backlog::apply`] is to be called.
+    /// The time of the next call to [`Backlog::apply`].
     pub fn due(&self, desired: &DesiredState, now: Instant) -> Option<Instant> {
         let hold_ends = self.lingers_until.filter(|_| desired.awaits_pods && !self.awaits_pods);
         let wanted = if self.orders.is_empty() { hold_ends?.max(now) } else { now };

@@ -18,7 +18,7 @@ use crate::netlink::tunnel;
 
 const KEEP: &str = "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";
 
-/// What the checks need besides the plan.
+/// The inputs of the checks other than the plan.
 pub struct Settings<'a> {
     /// Reads a setting below `/proc/sys/net`.
     pub sysctl: &'a dyn Fn(&str) -> Option<u32>,
@@ -123,7 +123,7 @@ impl Plan<'_> {
         }
     }
 
-    /// All pools but those with a VLAN that this Node does not need, and so has no link for.
+    /// All pools, except those in a VLAN for which this Node needs no link.
     fn checked_pools(&self, node: &str) -> impl Iterator<Item = &Pool> {
         let vlans = self.orders.vlans.get(node);
         self.orders

@@ -1,4 +1,4 @@
-//! The Egress IPs that this Node is claiming or hosting, and their addresses on its interfaces.
+//! The egress IPs that this Node is claiming or hosting, and their addresses on its interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,16 +25,15 @@ const LINGER: u32 = 30;
 pub struct Claims {
     pub all: BTreeMap<IpAddr, Claim>,
     pub advertiser: Advertiser,
-    /// The addresses that a predecessor has left, each with its link.
+    /// The previous agent's addresses, each with its link.
     inherited: BTreeSet<(IpAddr, u32)>,
-    /// The least time that an address has left on its interface, in seconds.
+    /// The minimum remaining lifetime of an address on its interface, in seconds.
     lifetime: u32,
-    /// How long an answer to each probe may take.
     patience: Duration,
 }
 
 impl Claims {
-    /// Takes over what a predecessor has left, and goes on advertising its routed addresses.
+    /// Adopts the previous agent's addresses, and keeps advertising the routed ones.
     pub fn inherit(carried: &Epochs, network: &Network, options: &GatewayOptions, advertiser: Advertiser) -> Claims {
         let installed = carried.iter().filter(|(it, _)| network.addresses.iter().any(|own| own.network.addr() == **it));
         let mut claims = Claims {
@@ -58,7 +57,7 @@ impl Claims {
         self.patience = PROBE.min(lease / 60);
     }
 
-    /// Those of the predecessor's addresses that are still claimed, each with its link.
+    /// The previous agent's addresses that are still claimed, each with its link.
     pub fn inherited(&self) -> BTreeSet<(IpAddr, u32)> {
         self.inherited.iter().copied().filter(|(address, _)| self.all.contains_key(address)).collect()
     }
@@ -89,7 +88,7 @@ impl Claims {
         let (now, mut clear) = (Instant::now(), BTreeMap::new());
         for (address, exit) in exits {
             let epoch = orders.assignments[&address].epoch;
-            // A Node that hands an address over has answered for it until a moment ago, and so nobody else has taken it.
+            // The previous Node answered for a handed-over IP until a moment ago, so no other host has taken it.
             let phase = if orders.hand_overs.contains_key(&address) { Phase::Clear } else { Claim::PROBING };
             let claim = self.all.entry(address).or_insert_with(|| Claim::new(epoch, phase, now));
             let link = exit.as_ref().ok().and_then(|exit| network.links.get(&exit.link));
@@ -118,7 +117,7 @@ impl Claims {
         clear
     }
 
-    /// Makes the agent's addresses equal to these. Returns whether any was added or removed.
+    /// Reconciles the agent's addresses with `wanted`. Returns whether any was added or removed.
     ///
     /// On a LAN, the lifetimes only clean up after an agent that does not come back.
     pub fn install(
@@ -151,7 +150,7 @@ impl Claims {
         Ok(has_changed)
     }
 
-    /// Leaves the routed ones among these addresses to the advertiser, and returns them.
+    /// Passes the routed IPs in `wanted` to the advertiser, and returns them.
     fn advertise(&mut self, network: &Network, wanted: &Placed) -> Placed {
         let is_routed = |address: &IpAddr| self.all.get(address).is_some_and(|claim| claim.is_routed);
         let routed: Placed = wanted.iter().copied().filter(|(address, _)| is_routed(address)).collect();
@@ -173,7 +172,7 @@ impl Claims {
         if !frames.is_empty()
             && let Err(error) = lan.send(frames)
         {
-            // This is also how the fence says no.
+            // A frame that the fence drops also fails like this.
             debug!(%error, "failed to send an ARP or NDP frame");
         }
         has_cleared

@@ -13,7 +13,7 @@ use crate::netlink::nft::{Present, Transaction};
 use crate::netlink::socket::{Netlink, or_missing};
 use crate::netlink::{route_link, routing, tunnel, vlan};
 
-/// It finds everything by its name or its mark, so it needs no options. The fence goes last.
+/// Finds every object by its name or its mark, so it needs no options. The fence is removed last.
 pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     let (route, netfilter) = (Netlink::route()?, Netlink::netfilter()?);
     let (network, inet) = (Network::read(&route)?, Present::read(&netfilter, INET)?);

@@ -27,8 +27,8 @@ use crate::files;
 use crate::netlink::network::Network;
 use crate::netlink::socket::Netlink;
 
-/// How long the leader is waited for first. In an ordinary reboot it answers as soon as kube-proxy has its rules, and
-/// it knows of the Egresses that were created meanwhile.
+/// How long to wait for the leader first. In an ordinary reboot it responds as soon as kube-proxy has its rules, and it
+/// knows the Egresses that were created meanwhile.
 const GRACE: Duration = Duration::from_secs(10);
 /// How long the data plane waits for the disk. A failover must not wait for one that hangs.
 const SYNC_MAX: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub struct ColdStart {
     writer: Sender<Write>,
 }
 
-/// It has a directory of its own, because [`files::put`] allows one writer in each.
+/// The file has its own directory, because [`files::write_atomically`] allows one writer per directory.
 fn path(directory: &Directory) -> PathBuf {
     directory.0.join("egress/checkpoint")
 }
@@ -81,7 +81,7 @@ impl ColdStart {
         }
     }
 
-    /// Writes the tables for the Pods of the journal, whose ADDs then go on. The tables of a predecessor stay.
+    /// Writes the tables for the Pods in the journal, which unblocks their ADDs. A previous agent's tables are kept.
     pub(super) fn restore(
         &self,
         netfilter: &Netlink,
@@ -106,7 +106,7 @@ impl ColdStart {
         Ok(())
     }
 
-    /// What stands in for a leader's orders. It hosts no Egress IP.
+    /// Builds a desired state from the checkpoint and the journal. It has no egress IP.
     pub(super) fn orders(&self, journal: &[Record], options: &GatewayOptions) -> Option<DesiredState> {
         let checkpoint = self.checkpoint.as_ref().filter(|_| !journal.is_empty())?;
         let listed: HashMap<IpAddr, _> = by_address(&checkpoint.routes, |it| &it.address).collect();
@@ -148,7 +148,7 @@ fn checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
     v1::NodeOrder { topology, routes, ..v1::NodeOrder::default() }
 }
 
-/// A route without its Egress IPs. It drops the traffic that they would take, and a failover does not change it.
+/// The result drops the traffic that would use an egress IP, and does not change in a failover.
 fn outline(route: &v1::PodRoute) -> v1::PodRoute {
     let by_destination = route.by_destination.iter().map(|it| v1::DestinationRoute {
         destinations: it.destinations.clone(),

@@ -15,44 +15,46 @@ use crate::netlink::ranges::Ranges;
 use crate::netlink::socket::Netlink;
 use crate::netlink::tickle;
 
-/// The selected Pods for which conntrack was last put right.
+/// The NAT mappings of the selected Pods as of the last conntrack sweep.
 pub struct Swept {
     mappings: Mappings,
-    /// Whether the tables were incomplete since, so that any Pod may have connections with a wrong source.
+    /// Whether the tables were incomplete since the last sweep, so that any Pod may have connections with a wrong
+    /// source.
     is_in_doubt: bool,
-    /// Connections from before their Pod's present selection. By their NAT alone they may look like later ones.
+    /// Connections that predate their Pod's current selection. Their NAT alone may not distinguish them from later
+    /// ones.
     outdated: HashSet<(u8, SocketAddr, SocketAddr)>,
 }
 
-/// By Pod and destination.
+/// The mappings by Pod and destination.
 type Mappings = BTreeMap<IpAddr, Ranges<Option<Mapping>>>;
 
 #[derive(Clone, PartialEq)]
 struct Mapping {
-    /// It is `None` for a Pod that only a predecessor's tables show.
+    /// `None` for a Pod that is known only from the previous agent's tables.
     uid: Option<String>,
     is_local: bool,
-    /// It is empty if the leader does not say.
+    /// Empty if the leader sends no name.
     egress: String,
     /// The source that its connections need on this Node.
     source: IpAddr,
     /// For a Pod of this Node, the Node that actually hosts its egress IP.
     way: Option<String>,
-    /// The Egress address that it had when it last had a way.
+    /// The Pod's egress IP when it last had a `host_node`.
     known_as: Option<IpAddr>,
 }
 
-/// What becomes of a connection.
+/// The action for a conntrack entry.
 #[derive(Debug, PartialEq)]
 enum Fate {
     Stays,
-    /// The Egress IP has moved to the Pod's Node or away from it. With this source, the other end sees no change.
+    /// The egress IP has moved to the Pod's Node or away from it. With this source, the other end sees no change.
     Converted(IpAddr),
     Ends,
 }
 
 impl Mapping {
-    /// There is none for traffic that is left alone, or that comes from elsewhere and does not leave from here.
+    /// `None` for traffic that bypasses the gateway, or that is from another Node and has no SNAT here.
     fn of(address: IpAddr, pod: &Pod, path: &Path, before: Option<&Mapping>) -> Option<Mapping> {
         let source = match path.verdict {
             Verdict::Snat(source) => source,
@@ -73,18 +75,18 @@ impl Mapping {
         before.uid.is_none() || (self.uid == before.uid && is_same_egress)
     }
 
-    /// Whether the other ends of an earlier mapping's connections still see the same source.
+    /// Whether the servers of an earlier mapping's connections still see the same source IP.
     fn keeps_source_of(&self, before: &Mapping) -> bool {
         self.has_egress_of(before) && before.known_as.is_none_or(|it| self.known_as == Some(it))
     }
 
-    /// Whether those connections need nothing. Listing them takes milliseconds, which count in a move.
+    /// Whether the earlier mapping's connections need no update. Listing them adds milliseconds to a move.
     fn continues(&self, before: &Mapping) -> bool {
         let has_same_way = self.source == before.source && (self.way.is_none() || self.way == before.way);
         before.uid.is_some() && self.keeps_source_of(before) && has_same_way
     }
 
-    /// `source` is what conntrack gives the connection on this Node.
+    /// `source` is the connection's source IP after NAT on this Node.
     fn fate(&self, before: Option<&Mapping>, pod: IpAddr, source: IpAddr) -> Fate {
         let was_right = |it: &Mapping| source == it.source || (it.uid.is_none() && Some(source) == self.known_as);
         let has_moved = self.is_local && (source == pod || self.source == pod);
@@ -120,7 +122,7 @@ impl Swept {
         deselected.collect()
     }
 
-    /// Notes the connections that a plan outdates. This comes before its tables are written, and the sweep after.
+    /// Records the connections that a plan makes stale. Call it before writing the tables, and sweep afterwards.
     pub fn note_outdated(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let reselected = self.reselected(&self.mappings_of(plan));
         if !reselected.is_empty() {
@@ -141,7 +143,7 @@ impl Swept {
         all.filter(|(_, mappings)| mappings.values().any(Option::is_some)).collect()
     }
 
-    /// Stands in for a sweep. Returns the traffic that it would look at, and the traffic that it would end.
+    /// Returns the traffic that a sweep would inspect, and the traffic that it would end.
     #[cfg(test)]
     pub fn follow(&mut self, plan: &Plan) -> [Claimed; 2] {
         let now = self.mappings_of(plan);
@@ -157,7 +159,7 @@ impl Swept {
         })
     }
 
-    /// The traffic whose connections may need something.
+    /// The traffic whose connections may need an update.
     fn changed(&self, now: &Mappings) -> Claimed {
         self.compare(now, |_, now, before| match (now, before) {
             (Some(now), Some(before)) => self.is_in_doubt || !now.continues(before),
@@ -166,7 +168,7 @@ impl Swept {
         })
     }
 
-    /// Where a test holds for the new mapping and the last one. A Pod for which it holds nowhere is left out.
+    /// Applies `test` to each new and previous mapping. Omits the Pods for which it is always false.
     fn compare(&self, now: &Mappings, test: impl Fn(IpAddr, Option<&Mapping>, Option<&Mapping>) -> bool) -> Claimed {
         let present = now.iter().map(|(&pod, now)| match self.mappings.get(&pod) {
             Some(before) => (pod, now.zip(before, |now, then| test(pod, now.as_ref(), then.as_ref()))),
@@ -177,11 +179,11 @@ impl Swept {
         present.chain(gone).filter(|(_, holds)| holds.uniform() != Some(&false)).collect()
     }
 
-    /// Ends the connections whose source has changed, and gives the others the source that they need here.
+    /// Deletes the connections whose external source has changed, and rewrites the NAT of the others.
     ///
-    /// A Pod of this Node is tickled on its TCP connections. If one has ended, the Pod's answer gets a reset. If it goes
-    /// on, the server has missed the Pod's last acknowledgements and would wait for its timer, and after a failure the
-    /// next Egress Node learns of it only from the Pod.
+    /// Local Pods get a tickle ACK on each TCP connection. On a deleted connection, the Pod's reply gets a reset. On a
+    /// surviving one, the server has missed the Pod's last ACKs and would wait for its retransmission timer, and after
+    /// a failure the next Egress Node learns of the connection only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let now = self.mappings_of(plan);
         let changed = self.changed(&now);
@@ -243,7 +245,7 @@ fn key(it: &Connection) -> (u8, SocketAddr, SocketAddr) {
     (it.protocol, it.client, it.asked)
 }
 
-/// The same as the chain `exempt` decides.
+/// Must agree with the chain `exempt`.
 fn is_exempt(plan: &Plan, it: &Connection) -> bool {
     let server = it.server.ip();
     let is_plain = (it.source, it.server) == (it.client, it.asked);
@@ -253,7 +255,7 @@ fn is_exempt(plan: &Plan, it: &Connection) -> bool {
 }
 
 #[test]
-fn a_connection_goes_on_only_if_its_server_sees_the_same_source() {
+fn a_connection_survives_only_if_its_server_sees_the_same_source() {
     let [pod, ours, other, node] = [1, 2, 3, 4].map(|last| IpAddr::from([10, 0, 0, last]));
     let (uid, egress, way) = (Some("u".to_owned()), "e".to_owned(), Some("n".to_owned()));
     let tunnelled = Mapping { uid, is_local: true, egress, source: pod, way, known_as: Some(ours) };

@@ -40,15 +40,15 @@ use crate::netlink::network::Network;
 use crate::netlink::nft::{self, Present, TableId};
 use crate::netlink::socket::Netlink;
 
-/// How often the kernel is compared with the orders while nothing changes.
+/// How often the kernel is reconciled while nothing changes.
 const COMPARE: Duration = Duration::from_secs(5);
-/// The pause after a pass that failed.
+/// The delay after a failed pass.
 const RETRY: Duration = Duration::from_millis(250);
 /// Notifications come in bursts. A pass waits this long for the rest, and at least as long as the last pass took.
 const DEBOUNCE: Duration = Duration::from_millis(10);
-/// After passes have failed for this long, the Node says that it cannot host addresses.
+/// After passes have failed for this long, the Node reports that it cannot host IPs.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// For how long the Node warns after its rules were deleted.
+/// How long the Node warns after its rules were deleted.
 const FLUSH_WARNING: Duration = Duration::from_mins(1);
 const FLUSHED: &str = "another program has deleted the agent's nftables rules, as `nft flush ruleset` does: egress \
                        traffic was lost or had the wrong source until the agent restored them";
@@ -56,11 +56,11 @@ const FIREWALLD: TableId = TableId(NetfilterProtoFamily::Inet, "firewalld");
 
 pub enum Event {
     Order(OrderId, Box<v1::NodeOrder>),
-    /// A host on the LAN says that it has an address.
+    /// A host on the LAN has claimed an IP by ARP or NDP.
     Heard(IpAddr, Mac),
-    /// The lease has lapsed, or there is one again.
+    /// The lease has expired, or is valid again.
     Leased(bool),
-    /// How long the leader's leases are.
+    /// The leader's lease duration.
     LeaseLength(Duration),
     /// The kernel's state or a BGP session has changed.
     KernelChanged,
@@ -79,14 +79,14 @@ pub struct DataPlane {
     lan: Lan,
     network: Network,
     backlog: Backlog,
-    /// The last order that has come, and the last that has left the backlog.
+    /// The last order received, and the last one dequeued from the backlog.
     received: OrderId,
     taken: OrderId,
     orders: DesiredState,
     is_leased: bool,
-    /// Set while the addresses are withdrawn for want of a lease: their connections, for when there is one again.
+    /// The exported connections while the IPs are withdrawn for lack of a lease. They are imported with the next lease.
     suspended: Option<Vec<v1::HandOver>>,
-    /// Whether the kernel has had all that is wanted. Then whatever a pass changes is a repair.
+    /// Whether the kernel has reached the desired state. Any change by a later pass is then a repair.
     is_settled: bool,
     cold_start: ColdStart,
     claims: Claims,
@@ -101,7 +101,7 @@ pub struct DataPlane {
 }
 
 impl DataPlane {
-    /// Reads what a predecessor has left, reports it, and changes nothing.
+    /// Reads and reports the previous agent's state, and changes nothing.
     pub fn open(
         node: String,
         options: GatewayOptions,
@@ -188,7 +188,7 @@ impl DataPlane {
                 (self.taken, self.is_settled, pass_due) = (self.received, false, now);
             }
             self.gateways.probe(&self.lan, now);
-            // Every answer that came before now is heard, so a claim that is clear now had none.
+            // All replies up to now have been handled, so a claim that is clear now had no conflict.
             if self.is_leased && self.claims.send_frames(&self.lan, now, |_| true) {
                 self.failpoints.reach("probed");
                 (self.is_settled, pass_due) = (false, now);
@@ -253,7 +253,7 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Releases what is no longer assigned, and reports that at once, because another Node waits for it.
+    /// Releases the unassigned IPs, and reports that at once, because another Node waits for it.
     fn release(&mut self, orders: &DesiredState) -> io::Result<()> {
         let ended = self.claims.release(orders);
         if !ended.is_empty() {
@@ -288,7 +288,7 @@ impl DataPlane {
         self.state.time("conntrack", || hand_over::export(&self.netfilter, addresses, is_local))
     }
 
-    /// The predecessor's tables serve until a leader has listed the Pods, unless somebody has removed the fence.
+    /// Keeps the previous agent's tables until a leader has listed the Pods, unless the fence was removed.
     fn keep_inherited(&mut self) -> io::Result<()> {
         if tables::fence_checks(&self.netfilter)?.is_empty() {
             self.claims.all.clear();
@@ -298,7 +298,7 @@ impl DataPlane {
         self.cold_start.restore(&self.netfilter, &self.options, &self.network, &self.state)
     }
 
-    /// The order of the steps lets no packet meet an address before its connection and its mapping.
+    /// The steps are ordered so that an IP gets no packet before its conntrack entries and SNAT rules exist.
     fn realise(&mut self, orders: &mut DesiredState) -> io::Result<()> {
         self.cold_start.save(orders);
         let (state, was_settled) = (self.state.clone(), self.is_settled);
@@ -334,7 +334,7 @@ impl DataPlane {
         let write =
             |deselected| state.time("tables", || tables::write(&self.netfilter, &plan, mtu.copied(), deselected));
         let (was_missing, has_written) = (write(&deselected)?, self.netfilter.changes() != changes);
-        // A flush also ends the lease, which is news.
+        // A flush also ends the lease, which clears `is_settled`.
         if (was_settled && has_written) || (was_missing && state.pods.borrow().is_some()) {
             state.repaired("tables");
             self.swept.doubt();
@@ -389,7 +389,7 @@ impl DataPlane {
         tables::count(&self.netfilter, &plan, &state).and(ways.tunnel).and(links)
     }
 
-    /// Fails from when the link of an address has no carrier until it has one again, so that the address stays away.
+    /// Fails while the link of an IP has no carrier, even after the IP has moved, so that the IP does not return.
     fn check_links(&mut self, in_use: Vec<u32>) -> io::Result<()> {
         let network = &self.network;
         self.dead_links.extend(in_use);

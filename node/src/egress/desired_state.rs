@@ -12,7 +12,7 @@ use crate::netlink::conntrack::Connection;
 #[derive(Default)]
 pub struct DesiredState {
     pub assignments: BTreeMap<IpAddr, v1::Assignment>,
-    /// The connections of addresses that another Node has just given up.
+    /// The conntrack entries of the IPs that another Node has just released.
     pub hand_overs: BTreeMap<IpAddr, Vec<Connection>>,
     pub nodes: BTreeMap<String, Vec<IpAddr>>,
     /// For each Node, the VLANs of the pools that select it.

@@ -13,7 +13,7 @@ impl Failpoints {
         let Some(directory) = self.0.as_ref().filter(|_| cfg!(debug_assertions)) else { return };
         if std::fs::remove_file(directory.join(format!("stop-at-{step}"))).is_ok() {
             kill_process(getpid(), Signal::STOP).expect("a process may signal itself");
-            // Another thread may take the signal, and this one must not run on meanwhile.
+            // Another thread may receive the signal, and this one must not continue meanwhile.
             std::thread::sleep(std::time::Duration::from_millis(50));
         }
     }

@@ -9,13 +9,13 @@ use tracing::debug;
 
 use super::probes::Probes;
 
-/// How long an answer may take, and the pause while all have answered or are known to be silent.
+/// The timeout of a probe, and the interval while every gateway has answered or is known to be unreachable.
 const RETRY: Duration = Duration::from_millis(300);
 const PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct Gateways {
-    /// Each with its interface.
+    /// The gateways to probe, each with its interface.
     wanted: BTreeSet<(IpAddr, String)>,
     probes: Probes,
     last_round: Option<Instant>,

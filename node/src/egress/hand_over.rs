@@ -1,4 +1,4 @@
-//! Transfers the conntrack entries of an Egress IP to its next Node.
+//! Transfers the conntrack entries of an egress IP to its next Node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -38,7 +38,7 @@ pub fn export(
         .collect())
 }
 
-/// Takes over the connections of another Node, as far as they are of Pods that the leader has named.
+/// Imports another Node's connections, but only for the Pods that the leader has sent.
 pub fn import(netlink: &Netlink, plan: &Plan, connections: impl Iterator<Item = Connection>) -> io::Result<()> {
     let key = |it: &Connection| (it.protocol, it.client, it.server);
     let tunnelled = |it: &Connection| (it.protocol, it.source, it.server);

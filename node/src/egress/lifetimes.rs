@@ -13,10 +13,9 @@ use crate::netlink::socket::Netlink;
 
 /// Two readings of one lease's end differ by less than this.
 const JITTER: Duration = Duration::from_millis(50);
-/// The pause while a renewal is due, but would not postpone the expiry.
+/// The retry interval while a renewal is due, but would not postpone the expiry.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Addresses, each with its link.
 pub type Placed = BTreeSet<(IpAddr, u32)>;
 
 #[derive(Clone, Copy)]
@@ -30,7 +29,7 @@ struct Renewal {
 }
 
 impl Renewal {
-    /// It has the longest lifetime with which an address is gone two seconds after `end`.
+    /// Chooses the longest lifetime with which the address is removed within two seconds after `end`.
     ///
     /// Linux counts whole seconds, and checks at most once a second, so it can be late by 1.1 s. Its timer wheel can
     /// also delay a long timer by a seventh, and by 0.25 s more to align it.
@@ -57,13 +56,14 @@ impl Lifetimes {
         Ok(Lifetimes { netlink: Netlink::route()?, installed: Placed::new(), last: None })
     }
 
-    /// When [`Lifetimes::set`] is to be called again.
+    /// The time of the next call to [`Lifetimes::set`].
     pub fn due(&self, now: Instant) -> Option<Instant> {
         let last = self.last.filter(|_| !self.installed.is_empty())?;
         Some(if last.next > now { last.next } else { now + RETRY })
     }
 
-    /// Makes the addresses equal to these, for a lease that lasts until `end`. Returns those that the kernel refuses.
+    /// Reconciles the addresses with `wanted`, for a lease that lasts until `end`. Returns those that the kernel
+    /// rejects.
     pub fn set(&mut self, wanted: Placed, end: Instant, is_forced: bool) -> Vec<(IpAddr, io::Error)> {
         for (address, link) in self.installed.extract_if(.., |it| !wanted.contains(it)) {
             if let Err(error) = remove_address(&self.netlink, link, address) {

@@ -1,4 +1,4 @@
-//! The Egress gateway: routes the traffic of selected Pods to the Node that hosts their Egress IP, and SNATs it there.
+//! The Egress gateway: routes the traffic of selected Pods to the Node that hosts their egress IP, and SNATs it there.
 //!
 //! Each file uses only those above it:
 //!
@@ -18,7 +18,7 @@
 //! | `holds` | keeps unknown sources on hold while a selected Pod starts |
 //! | `connections`, `hand_over` | reconcile conntrack, and transfer its entries between Nodes |
 //! | `cold_start` | starts Pods from a checkpoint after a reboot without a leader |
-//! | `standing` | holds the status that the data plane reports |
+//! | `status` | holds the status that the data plane reports |
 //! | `data_plane` | reconciles the kernel with the desired state |
 //! | `streams`, `witness` | connect to the leader, and renew leases without one |
 //! | `session`, `runtime` | the engine that renews the lease and applies the leader's orders, and its I/O |

@@ -10,13 +10,13 @@ use crate::netlink::{route_link, tunnel};
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct GatewayOptions {
-    /// The interface of Egress addresses that lie in no interface's subnet, and the trunk of VLANs.
+    /// The interface of egress IPs that lie in no interface's subnet, and the trunk of VLANs.
     pub interface: Option<String>,
     /// The link on which the Node's own routing daemon finds the routed addresses. It is created if it is missing.
     pub route_link: Option<String>,
-    /// More destinations to which traffic is left alone.
+    /// Additional destinations that bypass the gateway.
     pub except: Vec<IpNet>,
-    /// Whether the outbound traffic of a Pod is dropped until the leader has named the Pod.
+    /// Whether a Pod's outbound traffic is dropped until the leader has sent its route.
     pub drops_unknown_pods: bool,
     /// Whether the agent renews its lease by itself while no leader answers.
     pub keeps_without_quorum: bool,
@@ -24,23 +24,23 @@ pub struct GatewayOptions {
     pub asks_witnesses: bool,
     /// Whether Pods keep their source ports, instead of using those of their port block.
     pub keeps_source_ports: bool,
-    /// The lease that an agent leaves to its successor. With zero it gives its addresses up.
+    /// The lease that a stopping agent leaves to its successor. With zero, it releases its IPs.
     pub restart_lease: Duration,
     /// The UDP port of the tunnel, the same on all Nodes.
     pub tunnel_port: u16,
     /// The tunnel's VXLAN network identifier, the same on all Nodes.
     pub tunnel_vni: u32,
-    /// The bits of a packet's mark that are the agent's: at least three, side by side.
+    /// The agent's bits of the packet mark: at least three contiguous ones.
     pub mark_mask: u32,
     /// The first of the agent's routing tables.
     pub route_table: u32,
     /// The priority of the agent's routing rules. Their exceptions have the priority before.
     pub rule_priority: u32,
-    /// The priority at which packets are judged before routing. DNAT has -100, and must come first.
+    /// The priority of the prerouting chain. DNAT has -100, and must come first.
     pub hook_priority: i32,
 }
 
-/// A way that a packet takes. Each has a mark, and all but `DIRECT` and `BRIDGED` have a routing table.
+/// A class of routes. Each has a packet mark, and all but `DIRECT` and `BRIDGED` have a routing table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteClass(pub u32);
 
@@ -49,7 +49,7 @@ impl RouteClass {
     pub const TUNNEL: RouteClass = RouteClass(0);
     /// Out of the cluster, by the Node's own routes. Its mark is the neutral one, which no routing rule has.
     pub const DIRECT: RouteClass = RouteClass(1);
-    /// The same for a packet that a bridge may forward, so that the bridge's table can recognise it.
+    /// Like `DIRECT`, but for a packet that a bridge may forward, so that the bridge's table can recognise it.
     pub const BRIDGED: RouteClass = RouteClass(2);
     /// The first for the gateway of a pool.
     const FIRST_SPARE: RouteClass = RouteClass(3);
@@ -59,7 +59,7 @@ impl GatewayOptions {
     /// The links that the agent creates for other purposes, and so cannot be the `route_link`.
     pub const RESERVED_LINKS: [&str; 2] = [tunnel::NAME, route_link::PEER];
 
-    /// Marks count down from the mask, because others favour small ones.
+    /// Marks count down from the mask, because other programs favour small values.
     pub(super) fn mark(&self, way: RouteClass) -> u32 {
         self.mark_mask - (way.0 << self.mark_mask.trailing_zeros())
     }
@@ -73,7 +73,7 @@ impl GatewayOptions {
         self.route_table + way.0
     }
 
-    /// The ways that are left for the gateways of pools.
+    /// The route classes available for the gateways of pools.
     pub(super) fn spare_classes(&self) -> impl Iterator<Item = RouteClass> {
         (RouteClass::FIRST_SPARE.0..self.mark_mask >> self.mark_mask.trailing_zeros()).map(RouteClass)
     }

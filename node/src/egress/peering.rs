@@ -13,7 +13,7 @@ const RECONNECT: Duration = Duration::from_secs(2);
 
 pub struct Peering {
     started: Instant,
-    /// Since when each family has had no session.
+    /// The time since which each family has had no session.
     down_since: [Option<Instant>; 2],
 }
 
@@ -22,8 +22,8 @@ impl Peering {
         Peering { started: now, down_since: [None; 2] }
     }
 
-    /// Why no router learns the routes of a family. Only a Node that already `hosts` such IPs gets a grace period. Any
-    /// other has no IP to lose, and must not be assigned one.
+    /// Returns the reason why no router learns a family's routes. Only a Node that already `hosts` such IPs gets a
+    /// grace period. Any other has no IP to lose, and must not be assigned one.
     pub fn fault(&mut self, family: Family, peers: &[BgpPeerStatus], hosts: bool, now: Instant) -> Option<String> {
         let is_up = peers.iter().any(|peer| peer.state == "Established" && family.pick(peer.ipv4, peer.ipv6));
         let has_family = |peer: &&BgpPeerStatus| peer.address.parse().is_ok_and(|it| Family::of(it) == family);
@@ -36,7 +36,7 @@ impl Peering {
         is_fault.then(|| format!("no established BGP session carries {} routes", family.pick("IPv4", "IPv6")))
     }
 
-    /// When the next fault is due.
+    /// The end of the next grace period.
     pub fn due(&self, now: Instant) -> Option<Instant> {
         self.down_since.iter().flatten().map(|since| self.deadline(*since)).filter(|it| *it > now).min()
     }
@@ -47,7 +47,7 @@ impl Peering {
 }
 
 #[test]
-fn a_node_without_a_session_gets_no_ips_and_keeps_its_own_for_a_moment() {
+fn a_node_without_a_bgp_session_gets_no_ips_and_keeps_its_own_for_a_grace_period() {
     let start = Instant::now();
     let mut peering = Peering::new(start);
     for (second, state, hosts, is_fault, due) in [

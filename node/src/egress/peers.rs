@@ -33,7 +33,7 @@ impl Peers {
         Duration::from_secs(if matches!(self, Peers::Tunnel(_)) { 1 } else { 10 })
     }
 
-    /// Looks for the tunnel, which the data plane may have made since the last call.
+    /// Call periodically, because the data plane may have created the tunnel since the last call.
     pub fn attach(&mut self) {
         if let Peers::Tunnel(socket) = self {
             drop(socket.get_mut().attach());

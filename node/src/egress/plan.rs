@@ -23,19 +23,19 @@ pub type Links<'a> = BTreeMap<u32, &'a str>;
 pub enum Verdict {
     Bypass,
     Drop,
-    /// It goes to its Egress Node.
+    /// Tunnel to the Egress Node.
     Tunnel,
-    /// It leaves from here, with this source.
+    /// SNAT to this IP on this Node.
     Snat(IpAddr),
 }
 
-/// What becomes of a Pod's traffic to some destinations.
+/// The handling of a Pod's traffic to a range of destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Path<'a> {
     pub verdict: Verdict,
-    /// It is empty if the leader does not say.
+    /// Empty if the leader sends no name.
     pub egress: &'a str,
-    /// The Egress IP, its Node, and whether that Node hosts it yet.
+    /// The egress IP, its Node, and whether that Node hosts it yet.
     pub source: Option<IpAddr>,
     pub egress_node: &'a str,
     pub is_realised: bool,
@@ -60,7 +60,7 @@ pub struct FullBlock {
 pub struct Pod<'a> {
     pub route: &'a v1::PodRoute,
     pub is_local: bool,
-    /// By destination, after DNAT.
+    /// The paths by destination, after DNAT.
     pub paths: Ranges<Path<'a>>,
 }
 
@@ -107,7 +107,6 @@ impl<'a> Pod<'a> {
         }
     }
 
-    /// Whether an Egress applies to any of its traffic.
     pub fn is_selected(&self) -> bool {
         self.paths.values().any(|path| path.verdict != Verdict::Bypass)
     }
@@ -122,17 +121,17 @@ pub struct Plan<'a> {
     pub options: &'a GatewayOptions,
     pub orders: &'a DesiredState,
     pub network: &'a Network,
-    /// The addresses that traffic leaves from.
+    /// The egress IPs that this Node uses for SNAT.
     pub exits: BTreeMap<IpAddr, Exit>,
     pub pods: BTreeMap<IpAddr, Pod<'a>>,
-    /// The destinations to which traffic is left alone.
+    /// The destinations that bypass the gateway.
     pub internal: Networks,
     /// The LANs that bridged Pods reach directly.
     pub lans: Vec<IpNet>,
     pub uplinks: Links<'a>,
     /// The outward ports of the uplinks that are bridges.
     pub ports: Links<'a>,
-    /// The Node's IPs, as far as its links have them.
+    /// The Node's IPs that are on one of its links.
     own_ips: Vec<IpAddr>,
     pub full_blocks: BTreeSet<FullBlock>,
 }
@@ -189,7 +188,6 @@ impl<'a> Plan<'a> {
         Family::BOTH.into_iter().filter_map(|family| self.own_ips.iter().copied().find(|it| Family::of(*it) == family))
     }
 
-    /// The uplinks that are bridges.
     pub fn bridges(&self) -> impl Iterator<Item = &'a Link> {
         self.uplinks.keys().filter_map(|link| self.bridge_at(*link))
     }
@@ -200,12 +198,12 @@ impl<'a> Plan<'a> {
             && self.network.route_to(pod).is_some_and(|route| self.bridge_at(route.link).is_some())
     }
 
-    /// The addresses of pools that traffic leaves from.
+    /// The egress IPs in use that come from a pool.
     pub fn leased(&self) -> impl Iterator<Item = IpAddr> {
         self.exits.keys().copied().filter(|address| self.orders.assignments[address].epoch != 0)
     }
 
-    /// The same, and those that are still on an interface.
+    /// The leased IPs, and any that are still on an interface.
     pub fn held(&self) -> impl Iterator<Item = IpAddr> {
         self.leased().chain(self.network.ours().map(|it| it.network.addr()))
     }
@@ -223,7 +221,7 @@ impl<'a> Plan<'a> {
         self.pods.iter().filter(|(_, pod)| pod.is_local).map(|(address, pod)| (*address, pod))
     }
 
-    /// The Pods of other Nodes that have traffic which leaves from here.
+    /// The Pods of other Nodes that use this Node as their Egress Node.
     pub fn guests(&self) -> impl Iterator<Item = (IpAddr, &Pod<'a>)> {
         let leaves_here = |pod: &Pod| pod.paths.values().any(|path| matches!(path.verdict, Verdict::Snat(_)));
         self.pods.iter().filter(move |(_, pod)| !pod.is_local && leaves_here(pod)).map(|(address, pod)| (*address, pod))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A Node is unreachable after it has missed so many probes in a row.
+/// A peer is unreachable after missing this many probes in a row.
 const MISSES: u8 = 3;
 
 #[derive(Default)]
@@ -16,7 +16,7 @@ struct Peer {
 }
 
 impl Probes {
-    /// A probe is sent to each of these Nodes.
+    /// Records that a probe was sent to each of these peers.
     pub fn note_round(&mut self, nodes: &BTreeSet<String>) {
         self.0.retain(|node, _| nodes.contains(node));
         for node in nodes {
@@ -31,7 +31,7 @@ impl Probes {
         }
     }
 
-    /// Whether a peer has yet to answer, and is not yet taken for unreachable.
+    /// Whether a peer has an unanswered probe, but does not count as unreachable yet.
     pub fn is_in_doubt(&self) -> bool {
         self.0.values().any(|peer| (1..=MISSES).contains(&peer.unanswered))
     }

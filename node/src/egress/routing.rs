@@ -22,7 +22,7 @@ use crate::netlink::{route_link, vlan};
 /// The MTU of an uplink that is not known.
 const ETH_DATA_LEN: u32 = 1500;
 
-/// Where an Egress address is, and how its traffic leaves.
+/// The link and the route class of an egress IP.
 #[derive(Clone, Copy)]
 pub struct Exit {
     pub link: u32,
@@ -62,7 +62,7 @@ pub struct Routing {
     pub tunnel: io::Result<u32>,
     /// The exit of each assigned address, or why it has none.
     pub exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
-    /// Why the links of some VLANs cannot be set up.
+    /// The error for each VLAN whose link cannot be set up.
     pub vlan_errors: BTreeMap<u16, Arc<io::Error>>,
 }
 
@@ -112,7 +112,7 @@ impl Routing {
     }
 }
 
-/// On a Node with unnumbered uplinks, its address is on a link that carries nothing.
+/// With unnumbered uplinks, the Node's IP is on a loopback or dummy link.
 fn is_virtual(link: &Link) -> bool {
     link.flags.contains(LinkFlags::Loopback) || link.kind == "dummy"
 }
@@ -205,7 +205,7 @@ pub fn uplinks(network: &Network, internal: &Networks, shown: impl IntoIterator<
     all.filter(|index| network.links.get(index).is_some_and(|link| !link.flags.contains(LinkFlags::Loopback))).collect()
 }
 
-/// The routes and rules that are wanted so far.
+/// The desired routes and rules, as they are accumulated.
 struct Tables<'a> {
     netlink: &'a Netlink,
     network: &'a Network,
@@ -238,7 +238,7 @@ impl Tables<'_> {
         Ok(Exit { link, way, is_routed: false })
     }
 
-    /// The way that leads to this gateway already, or else one that is free.
+    /// The route class that already leads to this gateway, or else a free one.
     fn way(&self, link: u32, gateway: IpNet) -> Option<RouteClass> {
         let known = || self.network.our_routes.iter().chain(&self.routes);
         let leads_there =
@@ -274,7 +274,7 @@ impl Tables<'_> {
             table,
         };
         // The Node's own packets may have this mark from another program. And with src_valid_mark, rp_filter looks up
-        // the way back as if the packet came in by its exit, with its mark. Pods may really come in by a bridge.
+        // the reverse path as if the packet came in by its exit, with its mark. Pods may really come in by a bridge.
         let exit = self.network.links.get(&link).filter(|it| it.kind != "bridge").map(|it| it.name.clone());
         let exceptions = ["lo".to_owned()].into_iter().chain(exit);
         let exceptions =

@@ -32,7 +32,7 @@ pub struct Runtime {
     pub from_writer: mpsc::UnboundedReceiver<io::Result<Written>>,
     pub to_plane: Sender<Event>,
     pub from_plane: mpsc::UnboundedReceiver<Standing>,
-    /// Names the lease that the agent is to leave behind.
+    /// Receives the duration of the restart lease.
     pub stop: oneshot::Receiver<Duration>,
     pub permits: Permits,
     pub state: Arc<State>,
@@ -40,7 +40,7 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Ends after `stop` has named the last lease, or when another thread has failed.
+    /// Returns after a shutdown, or when another thread has failed.
     pub async fn run(mut self, mut session: Session) -> io::Result<()> {
         let (mut leader, mut next_probe) = (None::<Leader>, Instant::now());
         let exited = |thread: &str| io::Error::other(format!("the {thread} thread has exited"));

@@ -14,14 +14,14 @@ use super::state::State;
 use crate::netlink::network::Network;
 use crate::netlink::nft::Count;
 
-/// The most addresses of its own that a Node reports.
+/// The most Node IPs in a report.
 const OWN_MAX: usize = 512;
 /// The most bytes of routes that it reports to a new leader. A heartbeat must stay below 4 MiB.
 const ROUTES_MAX: usize = 3 << 19;
-/// How many Nodes it probes besides those that it sends traffic to, so that a broken tunnel is known before it is used.
+/// The number of additional Nodes to probe, so that a broken tunnel is detected before it is used.
 pub const NEIGHBOURS: usize = 3;
 
-/// Names an order among those of all streams.
+/// Identifies an order across all streams.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub struct OrderId {
     pub stream: u64,
@@ -49,7 +49,7 @@ impl Reporter {
         Reporter { next: Standing::default(), sent: None, session, state }
     }
 
-    /// The kernel has this plan, which follows from the orders up to `applied`.
+    /// Records that the kernel has this plan, which reflects the orders up to `applied`.
     pub fn note_plan(&mut self, node: &str, plan: &Plan, applied: OrderId) {
         let nodes = &plan.orders.nodes;
         let later = nodes.range::<str, _>((Excluded(node), Unbounded)).map(|(name, _)| name);
@@ -71,7 +71,7 @@ impl Reporter {
         self.state.pods.send_replace(Some(pods.collect()));
     }
 
-    /// Sends the standing if it has changed, or if there are connections to hand over.
+    /// Sends the status if it has changed, or if there are connections to hand over.
     pub fn send(&mut self, claims: &Claims, network: &Network, hand_overs: Vec<v1::HandOver>) {
         let readings = self.state.readings();
         let carried = claims.all.iter().map(|(address, claim)| {

@@ -30,16 +30,16 @@ pub struct State {
 
 #[derive(Default)]
 pub(super) struct Readings {
-    /// Whether a predecessor has left its tables.
+    /// Whether the previous agent has left its tables.
     pub has_inherited: bool,
     /// The UID of the Pod that has each address, in tables that were written without a leader.
     pub restored: HashMap<IpAddr, String>,
     pub lease_end: Option<Instant>,
-    /// Set while the agent is idle: until when it is ready without a lease.
+    /// While the agent is idle, the time until which it is ready without a lease.
     pub idle_until: Option<Instant>,
-    /// Why the last attempt at a session failed.
+    /// The error of the last attempt to open a session.
     pub refusal: Option<String>,
-    /// Why this Node cannot host Egress IPs.
+    /// The reason why this Node cannot host egress IPs.
     pub trouble: Option<String>,
     /// The Egress and the traffic counters of each hosted address.
     pub sent: BTreeMap<IpAddr, (String, Count)>,
@@ -95,7 +95,6 @@ impl State {
         self.connections.get_or_create(&[("step", step)]).inc_by(count);
     }
 
-    /// Why the gateway is not ready.
     pub fn trouble(&self) -> Option<String> {
         let has_pods = self.pods.borrow().is_some();
         let readings = self.readings();
@@ -109,7 +108,8 @@ impl State {
         readings.trouble.clone().or(unleased).or(unnamed)
     }
 
-    /// Waits until the tables know a Pod. `had_them`: an earlier sandbox of the Pod had the same addresses.
+    /// Waits until the tables contain a Pod. `had_them` means that an earlier sandbox of the Pod had the same
+    /// addresses.
     pub async fn knows(&self, uid: &str, addresses: &[IpAddr], had_them: bool) {
         let is_inherited = had_them && self.readings().has_inherited;
         let knows =

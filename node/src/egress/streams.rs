@@ -18,9 +18,9 @@ use tonic::{Code, Status, Streaming};
 use super::state::State;
 use crate::controller::{Controller, Replicas};
 
-/// The least pause after a replica has refused a stream.
+/// The minimum delay after a replica has refused a stream.
 const REFUSED: Duration = Duration::from_secs(1);
-/// The longest pause of an agent that has no lease to keep.
+/// The maximum backoff of an agent that has no lease to keep.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A stream has no other replica to try, so it waits for its TLS handshake as long as the replica does.
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl Leader {
     }
 }
 
-/// Keeps a stream open to each replica. Returns those that a leader has welcomed.
+/// Keeps a stream open to each replica. The channel yields each stream that a leader accepts.
 pub fn open_streams(controller: &Arc<Controller>, state: &Arc<State>) -> mpsc::Receiver<Leader> {
     let (welcomed, leaders) = mpsc::channel(1);
     for endpoint in &controller.replicas.endpoints {

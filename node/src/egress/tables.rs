@@ -20,7 +20,7 @@ pub fn fence_checks(netlink: &Netlink) -> io::Result<Present> {
     Ok(Present::read(netlink, fence::TABLE)?.only(|name| !fence::is_of_grants(name)))
 }
 
-/// Commits what differs, if anything does. Returns whether the table that steers Pods was missing.
+/// Commits the differences, if any. Returns whether the table that steers Pods was missing.
 pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &Claimed) -> io::Result<bool> {
     let mut transaction = Transaction::begin();
     let checks = fence_checks(netlink)?;
@@ -57,7 +57,7 @@ pub fn write(netlink: &Netlink, plan: &Plan, mtu: Option<u32>, deselected: &Clai
     }
 }
 
-/// Creates [`ruleset::nat_hooks`], for as long as this socket is open.
+/// Creates [`ruleset::build_nat_hook_table`]'s table, which exists for as long as this socket is open.
 pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
     let mut transaction = Transaction::begin();
     transaction.create_owned(&ruleset::nat_hooks());
@@ -73,7 +73,7 @@ pub fn count(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
     let sum = |chain, tables| {
         [&inet, &bridge].iter().take(tables).filter_map(|it| it.get(chain)?.first()).map(|it| it.packets).sum()
     };
-    // With br_netfilter, what passes the bridge's table also passes the other.
+    // With br_netfilter, a packet that passes the bridge table also passes the inet table.
     let passing_tables = if sysctl("bridge/bridge-nf-call-iptables") == Some(1) { 1 } else { 2 };
     let mut readings = state.readings();
     readings.dropped = ruleset::DROPS.map(|reason| (reason, sum(reason, 2))).into();

@@ -26,7 +26,7 @@ use crate::netlink::network::Network;
 use crate::netlink::socket::Netlink;
 use crate::netlink::{monitor, neighbours};
 
-/// Runs the gateway until `stop` names the lease that it is to leave behind, and the leader has answered that.
+/// Runs the gateway until `stop` yields the restart lease, and the leader has acknowledged the shutdown.
 pub async fn run(
     options: GatewayOptions,
     controller: Arc<Controller>,

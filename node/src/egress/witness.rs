@@ -16,7 +16,7 @@ use ring::hmac;
 
 use crate::files;
 
-/// After an outage a witness goes on vouching for this long, because other agents may find the leader later.
+/// After an outage a witness keeps vouching for this long, because other agents may find the leader later.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// One request to all witnesses.
@@ -27,7 +27,7 @@ struct Ballot {
     vouched: BTreeSet<String>,
 }
 
-/// Keeps a configuration for a successor in this boot.
+/// Saves the configuration for the next agent in this boot.
 pub type SaveConfig = Box<dyn FnMut(&WitnessConfig) -> io::Result<()> + Send>;
 
 pub struct Witness {
@@ -38,9 +38,10 @@ pub struct Witness {
     vouches: u64,
     /// When it last vouched for each Node.
     vouched: HashMap<String, Instant>,
-    /// Since when and until when a leader's grants count as uninterrupted.
+    /// The start and end of the current period of uninterrupted grants from a leader.
     led: Option<(Instant, Instant)>,
-    /// Whether the last grant said that the leader accepts no stream now. To other Nodes, that is an outage.
+    /// Whether the last grant had `is_leader_busy`. The leader then accepts no stream, which is an outage to other
+    /// Nodes.
     is_leader_busy: bool,
 }
 
@@ -59,7 +60,8 @@ impl Witness {
         }
     }
 
-    /// `is_stale`: an agent without witnesses has run since the file was written, so the leader counts on it no more.
+    /// `is_stale` means that an agent without witness support has run since the file was written, so the leader no
+    /// longer counts on this witness.
     pub fn open(node: String, file: PathBuf, is_stale: bool) -> io::Result<Witness> {
         if is_stale {
             files::remove(&file)?;
@@ -97,7 +99,7 @@ impl Witness {
         self.sets().last().map(|set| Duration::from_millis(set.lease_ms))
     }
 
-    /// A leader has granted a lease of this length. It counts as gone after a third of that.
+    /// Records a grant of this duration. The leader counts as unreachable after a third of it.
     pub fn note_grant(&mut self, lease: Duration, is_leader_busy: bool, now: Instant) {
         let since = self.led.filter(|_| self.has_leader(now)).map_or(now, |(since, _)| since);
         (self.led, self.is_leader_busy) = (Some((since, now + lease / 3)), is_leader_busy);
@@ -107,14 +109,14 @@ impl Witness {
         self.led.is_some_and(|(_, until)| now < until)
     }
 
-    /// The requests for a lease that is armed already, each with its witness.
+    /// Returns a request to each witness, for a lease that is already armed.
     pub fn ask(&mut self, lease: u32, length: Duration, nonce: u64) -> Vec<(String, PeerMessage)> {
         self.ballot = (Some(length) <= self.lease()).then(|| Ballot { nonce, lease, vouched: BTreeSet::new() });
         let keys = self.config.keys.iter().filter(|_| self.ballot.is_some());
         keys.map(|(witness, key)| (witness.clone(), self.signed(Kind::Ask, nonce, key))).collect()
     }
 
-    /// The answer to a request, if this agent vouches.
+    /// Returns the vouch, or `None` if this agent refuses.
     pub fn vouch(&mut self, request: &PeerMessage, now: Instant) -> Option<PeerMessage> {
         let key = derive_key(Some(&self.config.own_key).filter(|key| !key.is_empty())?, &request.node);
         let lease = self.lease()?;
@@ -128,7 +130,7 @@ impl Witness {
         Some(self.signed(Kind::Vouch, request.nonce, &key))
     }
 
-    /// Counts an answer. Returns the key of the lease once a majority has vouched for it.
+    /// Returns the key of the lease once a majority has vouched for it.
     pub fn count(&mut self, answer: &PeerMessage) -> Option<u32> {
         let key = self.config.keys.get(&answer.node)?;
         let ballot = self.ballot.as_mut().filter(|it| it.nonce == answer.nonce && is_signed(answer, key))?;

@@ -18,10 +18,9 @@ use crate::health::Health;
 
 /// The delay before a request to the controller is retried.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The pause between two looks at the spool. Reporting a DEL takes two round trips.
+/// Reporting a DEL takes two round trips.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// The server on the agent's socket.
 pub struct Adds {
     pub group: Arc<Controller>,
     pub journal: Arc<Journal>,
@@ -30,7 +29,7 @@ pub struct Adds {
     pub wait: Duration,
 }
 
-/// Who has answered, and with which addresses.
+/// The source of the response, and the allocated addresses.
 type Answer = (&'static str, Attached);
 
 fn unwritten(error: io::Error) -> Error {
@@ -52,17 +51,17 @@ impl Adds {
 
     async fn converse(&self, mut plugin: Socket<UnixStream>) -> io::Result<()> {
         let (began, mut line) = (Instant::now(), String::new());
-        // A client that has said nothing is not worth a warning.
+        // A client that sends nothing is not worth a warning.
         if BufReader::new((&mut plugin).take(MESSAGE_MAX)).read_line(&mut line).await.unwrap_or(0) == 0 {
             return Ok(());
         }
         let add: Add = serde_json::from_str(&line)?;
-        // Only the directory's owner can connect, so a request is all that a client has to show.
+        // Only the directory's owner can connect, so a valid request is enough to authenticate.
         if !plugin.ticket().authenticate(|| Ipam::TYPE.to_owned()) {
             return Ok(());
         }
         let answer = tokio::select! {
-            // A plugin that has gone may have been followed by a DEL, which its ADD must not undo.
+            // A plugin that has exited may have been followed by a DEL, which its ADD must not undo.
             biased;
             _ = plugin.read_u8() => {
                 self.health.added("abandoned", began.elapsed());
@@ -84,7 +83,8 @@ impl Adds {
         self.await_decline(add).await;
         let mut last = Undone::Away(format!("the earlier CNI DEL of {} is not reported yet", add.id));
         let asking = async {
-            // Hot-plug: the spool cannot tell two lives of an interface apart, so the earlier one ends first.
+            // Hot-plug: the spool cannot distinguish two attachments of one interface, so the earlier one must end
+            // first.
             while self.journal.directory.has_ended(&add.id).map_err(unwritten)? {
                 sleep(LOOK).await;
             }
@@ -117,8 +117,8 @@ impl Adds {
         })
     }
 
-    /// Waits until the controller knows of a conflict that this interface's last sandbox has met. Before that, it would
-    /// answer with the same address.
+    /// Waits until the address conflict of this interface's previous sandbox is reported. Before that, the controller
+    /// would return the same address.
     async fn await_decline(&self, add: &Add) {
         let directory = &self.journal.directory;
         let is_due = |it: &Conflict| it.add.is_like(add) && directory.has_ended(&it.add.id).unwrap_or(false);
@@ -127,11 +127,11 @@ impl Adds {
                 sleep(PAUSE).await;
             }
         };
-        // Without the controller the Pod tries its address again, which the other host may have given up.
+        // Without the controller the Pod tries its address again, which the other host may have released.
         timeout(ANSWER.min(self.wait / 2), reported).await.ok();
     }
 
-    /// Asks the controller once. If it is unreachable or slow, the journal answers where it may.
+    /// Calls the controller once. If it is unreachable or slow, falls back to the journal where that is safe.
     async fn attempt(&self, adding: &Adding<'_>) -> io::Result<Result<Answer, Undone>> {
         let request = adding.request();
         let mut asking = pin!(self.group.attach(&request, false));
@@ -149,7 +149,7 @@ impl Adds {
         Ok(answer.map(|attached| ("group", attached)))
     }
 
-    /// Why the controller refuses this agent, if it does. The ledger may have ended its attachments then.
+    /// The reason why the controller refuses this agent, if it does. The ledger may then have ended its attachments.
     fn refusal(&self) -> Option<String> {
         std::fs::read_to_string(self.journal.directory.refusal()).ok()
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_cni::Ipam;
 use serde_json::Value;
 
-/// The released versions of the CNI specification. They sort as texts.
+/// The released versions of the CNI specification. They sort as strings.
 const VERSIONS: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 
 /// A `*.conflist` file that a container runtime can load.
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_runtime_cannot_load_is_refused_by_its_field() {
+    fn an_invalid_conflist_is_rejected_with_the_field_name() {
         for (field, value, expected) in [
             ("name", json!("my pods"), "name: \"my pods\" is not allowed"),
             ("cniVersion", json!("1.0"), "cniVersion: \"1.0\" is not allowed: 0.1.0, "),

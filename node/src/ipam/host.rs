@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::files::{self, at};
 
-/// A directory that this agent alone uses until this is dropped, and the random id that it holds.
+/// An exclusive lock on a directory, and the random ID stored in it.
 pub struct Claim {
     pub id: String,
     _lock: File,

@@ -15,10 +15,10 @@ pub(super) const PLUGINS: [&str; 2] = [Ipam::TYPE, "holdfast-announce"];
 /// Distinguishes the network configurations that the agent installed from all others.
 pub(super) const OURS: &str = ".holdfast.conflist";
 
-/// What the agent does about the Node's plugins and networks.
+/// The agent's action on the Node's CNI plugins and network configurations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Somebody else installs them.
+    /// They are managed by something else.
     Leave,
     /// The plugins are installed at once, and the networks once the controller has accepted the Node.
     Install,
@@ -41,18 +41,18 @@ pub enum Check {
     Sysctls,
 }
 
-/// Where plugins and networks come from, and where they go.
+/// The source and target directories of the CNI plugins and network configurations.
 #[derive(Clone, Debug)]
 pub struct Installation {
-    /// What is to be done.
+    /// The action to take.
     pub task: Task,
     /// The folder that has the plugins.
     pub plugins: PathBuf,
     /// The folder whose `*.conflist` files are the networks, if there are any.
     pub networks: Option<PathBuf>,
-    /// Where the container runtime looks for plugins.
+    /// The container runtime's CNI bin directory.
     pub bin_dir: PathBuf,
-    /// Where the container runtime looks for networks.
+    /// The container runtime's CNI conf directory.
     pub conf_dir: PathBuf,
     /// The checks that do not apply to this Node.
     pub ignored_checks: Vec<Check>,
@@ -74,7 +74,7 @@ impl Installation {
         !self.ignored_checks.contains(&check)
     }
 
-    /// Where the network `NAME.conflist` is installed.
+    /// The installed path of the network `NAME.conflist`.
     pub(super) fn path_of(&self, name: &str) -> PathBuf {
         self.conf_dir.join(format!("{name}{OURS}"))
     }
@@ -87,7 +87,7 @@ impl Installation {
         ending_in(folder, ".conflist")?.into_iter().map(named).collect()
     }
 
-    /// A copy of a network as the agent last installed it, which tells its plugins from those of other programs.
+    /// The copy of a network as the agent last installed it, which distinguishes its plugins from chained ones.
     fn source_of(&self, name: &str) -> PathBuf {
         self.conf_dir.join(format!(".{name}.holdfast-source"))
     }
@@ -109,7 +109,7 @@ impl Installation {
         self.read_installed(name).0 == network.json
     }
 
-    /// Makes our networks on the Node equal to these, apart from chained plugins, such as that of a service mesh.
+    /// Reconciles the agent's networks with `wanted`, and preserves chained plugins, such as that of a service mesh.
     pub(super) fn put_networks(&self, wanted: &BTreeMap<String, Conflist>) -> io::Result<()> {
         fs::create_dir_all(&self.conf_dir).map_err(at(&self.conf_dir))?;
         for (name, network) in wanted {
@@ -148,7 +148,7 @@ pub(super) fn foreign_networks(conf_dir: &Path) -> Vec<(String, PathBuf)> {
     files
 }
 
-/// The files of a folder whose names have this end, each with the rest of its name.
+/// Returns each file with its name without the suffix.
 pub(super) fn ending_in(folder: &Path, end: &str) -> io::Result<Vec<(String, PathBuf)>> {
     let named = |entry: fs::DirEntry| Some((entry.file_name().to_str()?.strip_suffix(end)?.to_owned(), entry.path()));
     fs::read_dir(folder).map_err(at(folder))?.filter_map(|entry| entry.map(named).transpose()).collect()

@@ -26,23 +26,22 @@ pub struct Journal {
 #[derive(Default)]
 struct State {
     records: BTreeMap<AttachmentId, Record>,
-    /// Those with an ADD in progress, once for each.
+    /// The attachments with an ADD in progress, once for each ADD.
     adding: Vec<AttachmentId>,
-    /// Those that exist, and that the controller refuses to record.
+    /// The existing attachments that the controller refuses to record.
     refused: BTreeSet<AttachmentId>,
-    /// Those whose records a power cut could still lose.
+    /// The attachments whose records are not yet synced to disk.
     unsynced: BTreeSet<AttachmentId>,
 }
 
 impl State {
-    /// Those that exist and have yet to be reported to the controller.
+    /// The existing attachments that are not yet reported to the controller.
     fn untold<'a>(&'a self, ended: &'a BTreeSet<AttachmentId>) -> impl Iterator<Item = &'a Record> {
         let is_due = |id| !ended.contains(id) && !self.refused.contains(id);
         self.records.values().filter(move |record| !record.recorded && is_due(&record.add.id))
     }
 }
 
-/// How many attachments there are.
 pub struct Counts {
     pub all: usize,
     pub recorded: usize,
@@ -81,12 +80,11 @@ impl Journal {
         Counts { all: state.records.len(), recorded, refused: state.refused.len(), adding: state.adding.len() }
     }
 
-    /// The attachments that the controller is known to have recorded.
     pub fn recorded(&self) -> BTreeSet<AttachmentId> {
         self.state.lock().records.iter().filter(|(_, record)| record.recorded).map(|(id, _)| id.clone()).collect()
     }
 
-    /// The listed attachments whose interface has been added again with other addresses. A restored ledger has such.
+    /// The listed attachments whose interface has since been added with other addresses, as in a restored ledger.
     pub fn outdated(&self, listed: &[Record]) -> Vec<AttachmentId> {
         let state = self.state.lock();
         let ips = |record: &Record| record.addresses.iter().map(|it| it.address.addr()).collect::<BTreeSet<_>>();
@@ -95,16 +93,17 @@ impl Journal {
         listed.iter().filter(differs).map(|it| it.add.id.clone()).collect()
     }
 
-    /// Takes in the ledger's list. `expected` was [`recorded`](Journal::recorded) before the list was asked for.
+    /// `expected` is [`Journal::recorded`] from before the list was requested.
     ///
-    /// What only the ledger has is copied and not ended, because its sandbox may run although the journal was lost.
+    /// An attachment that only the ledger has is copied and not ended, because its sandbox may run although the journal
+    /// was lost.
     pub fn compare(&self, mut expected: BTreeSet<AttachmentId>, listed: Vec<Record>) -> io::Result<()> {
         let mut state = self.state.lock();
         state.refused.clear();
         for record in listed {
             let id = &record.add.id;
             expected.remove(id);
-            // The end of one in the spool may be on its way to the ledger.
+            // The DEL of a spooled attachment may be on its way to the ledger.
             if !state.records.contains_key(id) && !self.directory.has_ended(id)? {
                 self.write(&mut state, record)?;
             }
@@ -115,20 +114,18 @@ impl Journal {
     /// Ends the attachments whose sandboxes are gone, and returns them.
     pub fn end_vanished(&self) -> io::Result<Vec<AttachmentId>> {
         let ended = self.directory.ended()?;
-        // A namespace that exists counts for more than the boot's id, which somebody may have deleted.
+        // An existing namespace overrides the boot ID, whose file may have been deleted.
         let is_gone = |record: &Record| !has_namespace(&record.add.netns).unwrap_or(record.boot == self.boot);
         let records: Vec<Record> = self.state.lock().records.values().cloned().collect();
         let gone = records.into_iter().filter(is_gone).map(|record| record.add.id).filter(|id| !ended.contains(id));
         gone.map(|id| self.directory.end(&id).map(|()| id)).collect()
     }
 
-    /// The existing attachments that must still be reported to the controller.
     pub fn untold(&self) -> io::Result<Vec<Record>> {
         let ended = self.directory.ended()?;
         Ok(self.state.lock().untold(&ended).cloned().collect())
     }
 
-    /// Marks an attachment as recorded by the controller.
     pub fn confirm(&self, id: &AttachmentId) -> io::Result<()> {
         self.mark(&mut self.state.lock(), id, true)
     }
@@ -158,7 +155,7 @@ impl Journal {
         Ok(due)
     }
 
-    /// Forgets releases that the controller has recorded.
+    /// Call once the controller has recorded these releases.
     pub fn forget(&self, ids: &[AttachmentId]) -> io::Result<()> {
         ids.iter().try_for_each(|id| files::remove(&self.directory.conflicts().join(id.to_string())))?;
         ids.iter().try_for_each(|id| files::remove(&self.directory.spool().join(id.to_string())))
@@ -192,19 +189,17 @@ impl Journal {
 }
 
 impl Adding<'_> {
-    /// What the controller is asked.
     pub fn request(&self) -> Add {
         Add { netns: if self.sees_netns { self.add.netns.clone() } else { String::new() }, ..self.add.clone() }
     }
 
-    /// Records the controller's response.
     pub fn record(&self, addresses: Vec<Address>, pod_uid: &str) -> io::Result<()> {
         self.write(&mut self.journal.state.lock(), addresses, pod_uid, true)
     }
 
     /// Answers with the addresses of an earlier sandbox of the Pod, if the ledger still has one.
     ///
-    /// An ADD without a UID is like no record, because it may be for the next Pod of that name.
+    /// An ADD without a UID matches no record, because it may be for the next Pod of that name.
     pub fn inherit(&self) -> io::Result<Option<Vec<Address>>> {
         let mut state = self.journal.state.lock();
         let earlier = state.records.values().find(|record| record.recorded && record.add.is_like(self.add));

@@ -19,17 +19,16 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest answer, in bytes. The reference plugins print about a hundred.
 const OUTPUT_MAX: u64 = 64 << 10;
 
-/// The outcome of VERSION.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Support {
     Versions(Vec<String>),
     /// The directory has no such file.
     Missing,
-    /// It has not answered in time, so it is asked again.
+    /// The plugin timed out, and will be queried again.
     TimedOut,
     /// The runtime could not execute it either.
     Broken(String),
-    /// It may work on the Node, but not in the agent's container: that lacks its libraries, or the target of its link.
+    /// The plugin may work on the Node, but the agent's container lacks its libraries or the target of its symlink.
     Unknown(String),
 }
 

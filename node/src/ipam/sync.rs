@@ -19,10 +19,10 @@ use crate::controller::{Controller, DETACH_MAX, Undone};
 use crate::files;
 use crate::health::Health;
 
-/// How often the ledger's list is asked for, even if it is as long as the journal.
+/// How often the ledger's list is requested, even if its length matches the journal.
 pub const LIST: Duration = Duration::from_mins(1);
 
-/// Why the agent is not ready.
+/// The reason why the agent is not ready.
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
     #[error("{0}")]
@@ -42,7 +42,7 @@ pub struct JournalSync {
 }
 
 impl JournalSync {
-    /// Makes a pass with each heartbeat and after each DEL. Ends once the agent is uninstalled.
+    /// Syncs with each heartbeat and after each DEL. Returns once the agent is uninstalled.
     pub async fn run(self, bell: UnixDatagram) {
         let (mut list_due, mut inspector) = (Instant::now(), Inspector::default());
         loop {
@@ -59,7 +59,7 @@ impl JournalSync {
         }
     }
 
-    /// No step keeps a later one from running, unless that depends on it.
+    /// A failed step blocks only the steps that depend on it.
     async fn pass(&self, list_due: &mut Instant, inspector: &mut Inspector) -> Result<(), SyncError> {
         let files = self.group.refresh().and(self.journal.sync());
         let (task, counts) = (self.installation.task, self.journal.counts());

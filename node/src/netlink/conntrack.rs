@@ -40,25 +40,25 @@ const CTA_STATS_INSERT_FAILED: u16 = 9;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connection {
     pub protocol: u8,
-    /// Who began it, and what it asked for.
+    /// The source and destination of the original tuple.
     pub client: SocketAddr,
     pub asked: SocketAddr,
-    /// The same two after NAT.
+    /// The source and destination after NAT.
     pub source: SocketAddr,
     pub server: SocketAddr,
     pub timeout_seconds: u32,
     pub tcp_state: u8,
 }
 
-/// A connection that the kernel has.
+/// A conntrack entry in the kernel.
 pub struct Entry {
     pub connection: Connection,
-    /// Its original tuple, as the kernel names it.
+    /// The original tuple, as the kernel encodes it.
     tuple: Vec<u8>,
 }
 
 impl Entry {
-    /// The wanted ones of the default zone.
+    /// Lists the matching entries of the default zone.
     pub fn list(netlink: &Netlink, is_wanted: impl Fn(&Connection) -> bool) -> io::Result<Vec<Entry>> {
         netlink.dump("listing connections", message(None, ConntrackMessage::Get(Vec::new())), |payload| {
             let (connection, tuple) = parse(Attributes::of_netfilter(payload))?;
@@ -91,22 +91,22 @@ impl Entry {
 }
 
 impl Connection {
-    /// Whether it is of TCP, and neither end has begun to close it.
+    /// Whether this is a TCP connection that neither end has begun to close.
     pub fn is_established(&self) -> bool {
         (self.protocol, self.tcp_state) == (TCP, TCP_CONNTRACK_ESTABLISHED)
     }
 
-    /// Whether it is of TCP, and an end may still wait for data.
+    /// Whether this is a TCP connection on which an end may still wait for data.
     pub fn is_open(&self) -> bool {
         self.protocol == TCP && (TCP_CONNTRACK_ESTABLISHED..=TCP_CONNTRACK_CLOSE_WAIT).contains(&self.tcp_state)
     }
 
-    /// Whether [`add`](Connection::add) takes it.
+    /// Whether [`Connection::add`] supports the protocol.
     pub fn can_be_added(&self) -> bool {
         matches!(self.protocol, TCP | UDP)
     }
 
-    /// Makes the kernel track it, unless a packet has made it do so already.
+    /// Creates the conntrack entry, unless a packet has already created it.
     pub fn add(&self, netlink: &Netlink) -> io::Result<()> {
         or_existing(netlink.request("adding a connection", NLM_F_CREATE | NLM_F_EXCL, self.addition()))
     }
@@ -175,7 +175,7 @@ fn ends(tuple: Attributes) -> Option<(u8, SocketAddr, SocketAddr)> {
     Some((u8::from_be_bytes(ports.array(CTA_PROTO_NUM)?), end(CTA_PROTO_SRC_PORT)?, end(CTA_PROTO_DST_PORT)?))
 }
 
-/// The least address and the least port of a range. The kernel takes them for the greatest, too.
+/// Sets only the minimum address and port of the range. The kernel defaults the maximum to them.
 fn nat(kind: u16, to: SocketAddr) -> DefaultNla {
     let address = attribute(Family::of(to.ip()).pick(1, 4), octets(to.ip()));
     nested(kind, &[address, nested(3, &[attribute(1, to.port().to_be_bytes())])])

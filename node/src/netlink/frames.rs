@@ -14,7 +14,7 @@ use super::ip::Mac;
 pub const ETHER_TYPE: [u8; 2] = [0x88, 0xb5];
 const HEADER: usize = 14;
 
-/// A packet socket on the link of one name, which may come and go.
+/// A packet socket on a named link, which may be deleted and recreated.
 pub struct FrameSocket {
     socket: OwnedFd,
     name: &'static str,

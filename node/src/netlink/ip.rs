@@ -32,7 +32,6 @@ impl Family {
         if self == Family::V4 { v4 } else { v6 }
     }
 
-    /// The length of an address in bytes.
     pub fn width(self) -> u32 {
         self.pick(4, 16)
     }
@@ -55,7 +54,7 @@ pub fn from_octets(octets: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(octets).map(IpAddr::from).or_else(v6).ok()
 }
 
-/// The first address behind a network, unless it reaches to the end.
+/// `None` if the network extends to the last address.
 pub fn behind(network: IpNet) -> Option<IpAddr> {
     match network.broadcast() {
         IpAddr::V4(last) => last.to_bits().checked_add(1).map(|it| IpAddr::V4(it.into())),
@@ -97,7 +96,7 @@ impl FromIterator<IpNet> for Networks {
 }
 
 #[test]
-fn networks_have_their_addresses_but_those_taken_out() {
+fn networks_contain_all_addresses_except_removed_ones() {
     let networks = ["10.0.0.8/30", "fd00::/64", "10.0.0.9/28", "10.0.0.20/32"];
     let networks: Networks = networks.into_iter().map(|it| it.parse().expect("a CIDR")).collect();
     let networks = networks.without([10, 0, 0, 5].into());

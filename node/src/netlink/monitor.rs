@@ -77,7 +77,7 @@ fn concerns_routing(kind: u16, payload: &[u8]) -> bool {
     }
 }
 
-/// The agent renews such an address several times in each lease.
+/// Whether an address is on the route link. The agent renews these several times in each lease.
 fn is_advertised(address: Attributes) -> bool {
     let flags = address.array(IFA_FLAGS).map_or(0, u32::from_ne_bytes);
     has_our_mark(address) && flags & AddressFlags::Noprefixroute.bits() == 0

@@ -9,7 +9,7 @@ use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, eth, ipprot
 
 use super::ip::Mac;
 
-/// Calls `heard` with the sender of each ARP packet and the target of each neighbour advertisement, until it returns
+/// Calls `on_claim` with the sender of each ARP packet and the target of each neighbour advertisement, until it returns
 /// `false`.
 pub fn listen(heard: &(impl Fn(IpAddr, Mac) -> bool + Clone + Send + 'static)) -> io::Result<()> {
     for (family, kind, protocol, read) in [

@@ -118,8 +118,8 @@ impl Network {
         ports.filter(|(index, it)| it.kind != "veth" || self.outward_veths.contains(index))
     }
 
-    /// The Node's own address whose subnet has this one. A bridge that only has containers or VMs, such as `docker0`,
-    /// is no LAN.
+    /// The Node's address whose subnet contains `address`. A bridge with only containers or VMs, such as `docker0`, is
+    /// no LAN.
     pub fn lan_of(&self, address: IpAddr) -> Option<&Address> {
         let is_local_bridge = |link: u32| {
             self.links.get(&link).is_some_and(|it| it.kind == "bridge")
@@ -135,7 +135,7 @@ impl Network {
         self.addresses.iter().filter(move |it| it.is_ours && !is_of_tunnel(it))
     }
 
-    /// The global addresses that others have put on links.
+    /// The global addresses that the agent did not add.
     pub fn theirs(&self) -> impl Iterator<Item = &Address> {
         self.addresses.iter().filter(|it| it.is_global && !it.is_ours)
     }
@@ -189,7 +189,7 @@ fn route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
     let (header, attributes) = (RouteHeader::parse(payload).ok()?, Attributes(payload.get(12..)?));
     let counts = header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
     let family = Family::from_netlink(header.address_family).filter(|_| counts && header.kind == RouteType::Unicast)?;
-    // What the kernel has learnt of a path's MTU is listed like a route.
+    // Cached path MTUs are listed like routes.
     if header.flags.contains(RouteFlags::Cloned) {
         return None;
     }

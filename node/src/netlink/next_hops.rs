@@ -48,7 +48,7 @@ impl NextHops {
         NextHops(objects.unwrap_or_default().into_iter().collect())
     }
 
-    /// Those of the route with these attributes.
+    /// The next hops of the route with these attributes.
     pub fn of(&self, route: Attributes) -> Vec<NextHop> {
         if let Some(link) = number(route, RTA_OIF) {
             return vec![(link, gateway(route))];

@@ -55,7 +55,6 @@ impl<T> Ranges<T> {
         &self.0[self.0.partition_point(|(start, _)| *start <= address).saturating_sub(1)].1
     }
 
-    /// The value, if all addresses have the same.
     pub fn uniform(&self) -> Option<&T> {
         (self.0.len() == 1).then(|| &self.0[0].1)
     }

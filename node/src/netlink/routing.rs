@@ -53,7 +53,6 @@ pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
     misplaced
 }
 
-/// The links on which the Node has an IPv4 address of its own.
 fn ipv4_links(network: &Network) -> BTreeSet<u32> {
     network.theirs().filter(|it| it.network.addr().is_ipv4()).map(|it| it.link).collect()
 }
@@ -130,7 +129,7 @@ pub struct MarkRule {
     pub table: u32,
 }
 
-/// Makes the agent's rules equal to these.
+/// Reconciles the agent's routing rules with `wanted`.
 pub fn set_rules(netlink: &Netlink, wanted: &[MarkRule]) -> io::Result<()> {
     let present = netlink.dump("listing routing rules", GetRule(RuleMessage::default()), MarkRule::read)?;
     for rule in wanted.iter().filter(|rule| !present.contains(rule)) {

@@ -19,7 +19,7 @@ const SEND_BUFFER: usize = 256 << 20;
 #[derive(Default)]
 pub struct Requests {
     bytes: Vec<u8>,
-    /// What each one does, for its error. The index is its sequence number.
+    /// A description of each request, for errors. The index is its sequence number.
     purposes: Vec<String>,
 }
 
@@ -39,7 +39,7 @@ impl Requests {
         self.purposes.len()
     }
 
-    /// Passes on the payloads in a datagram of answers, and returns its first error.
+    /// Calls `answer` with each payload in a datagram, and returns the first error.
     pub(super) fn answers(&self, mut datagram: &[u8], mut answer: impl FnMut(&[u8])) -> io::Result<()> {
         let mut result = Ok(());
         while let Ok(message) = NetlinkBuffer::new_checked(datagram) {
@@ -98,17 +98,15 @@ impl Netlink {
         self.change(&requests)
     }
 
-    /// Sends requests that change something.
     pub fn change(&self, requests: &Requests) -> io::Result<()> {
         self.send(requests, |_| {}).inspect(|()| self.changes.update(|count| count + 1))
     }
 
-    /// How often this socket has changed something.
     pub fn changes(&self) -> u64 {
         self.changes.get()
     }
 
-    /// Lists objects. `read` gets each without its netlink header, and may pass it over.
+    /// Lists objects. `read` gets each without its netlink header, and returns `None` to skip it.
     pub fn dump<T>(
         &self,
         purpose: &str,
@@ -121,7 +119,7 @@ impl Netlink {
         Ok(found)
     }
 
-    /// Returns the first error. All answers are read even then, so that none is taken for that of a later request.
+    /// Returns the first error. All replies are still read, so that none is mistaken for that of a later request.
     pub fn send(&self, requests: &Requests, mut answer: impl FnMut(&[u8])) -> io::Result<()> {
         self.socket.send(&requests.bytes, 0).map_err(|error| requests.failed(0, &error))?;
         let (mut result, mut datagram) = (Ok(()), Vec::with_capacity(DATAGRAM));
@@ -138,17 +136,17 @@ impl Netlink {
     }
 }
 
-/// Takes what does not exist for empty, or for removed.
+/// Maps `NotFound` to the default value.
 pub fn or_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
 }
 
-/// Attributes that are read one by one, so that those of a newer kernel do no harm, and the unread ones cost nothing.
+/// Netlink attributes, parsed lazily, so that unknown ones from a newer kernel are harmless and unread ones are free.
 #[derive(Clone, Copy)]
 pub struct Attributes<'a>(pub &'a [u8]);
 
 impl<'a> Attributes<'a> {
-    /// Those of a message of netfilter, which follow its `struct nfgenmsg`.
+    /// The attributes of a netfilter message, which follow its `struct nfgenmsg`.
     pub fn of_netfilter(payload: &'a [u8]) -> Attributes<'a> {
         Attributes(payload.get(4..).unwrap_or_default())
     }

@@ -14,7 +14,7 @@ use super::ip::Family;
 
 const HOP_LIMIT: u8 = 64;
 
-/// Tickles the client of each TCP connection in the name of its server, and returns the first error.
+/// Sends a tickle ACK to the client of each TCP connection, with its server as the source. Returns the first error.
 pub fn clients(connections: &[Connection]) -> io::Result<()> {
     let mut result = Ok(());
     for family in Family::BOTH {

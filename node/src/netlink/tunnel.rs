@@ -19,12 +19,12 @@ use super::routing::put_address;
 use super::socket::{Attributes, Netlink};
 
 pub const NAME: &str = "holdfast0";
-/// `rp_filter` drops whatever comes in on a link without an address.
+/// `rp_filter` drops all packets that arrive on a link without an address.
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 76, 1));
 const NDA_DST: u16 = 1;
 const NDA_LLADDR: u16 = 2;
 
-/// The gateway of routes into the tunnel. Nobody has it: it only spares the kernel a neighbour for each destination.
+/// The gateway of routes into the tunnel. No host has this IP: it only saves a neighbour entry for each destination.
 pub fn next_hop(family: Family) -> IpAddr {
     family.pick(Ipv4Addr::new(169, 254, 76, 2).into(), Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0x76, 2).into())
 }
@@ -47,9 +47,9 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// Makes the link equal to this, and returns its index. `network` is read again if the link is new.
+    /// Creates or updates the link, and returns its index. `network` is read again if the link is new.
     pub fn put(&self, netlink: &Netlink, network: &mut Network) -> io::Result<u32> {
-        // The kernel cannot change these, so the alias says with which ones the link was made.
+        // The kernel cannot change these settings, so the alias records them.
         let alias = format!("VNI {} on port {} of {}", self.vni, self.port, self.local);
         if !network.links.values().any(|it| it.name == NAME && it.alias == alias && it.mac == Some(self.mac)) {
             remove(netlink, network)?;

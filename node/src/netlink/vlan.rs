@@ -16,7 +16,6 @@ fn own_name(id: u16) -> String {
     format!("veth-hf.{id}")
 }
 
-/// Whether the agent has created this link.
 pub fn is_ours(link: &Link) -> bool {
     link.vlan.is_some_and(|vlan| link.name == own_name(vlan.id))
 }

@@ -1,7 +1,7 @@
 //! The nftables table `arp holdfast-fence`.
 //!
 //! Linux answers ARP for any of its addresses on any link. The lease is checked only on uplinks, so no other link may
-//! answer for an Egress IP, including one that appears while no agent runs.
+//! answer for an egress IP, including one that appears while no agent runs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,7 @@ pub const TABLE: TableId = TableId(NetfilterProtoFamily::ARP, "holdfast-fence");
 const NF_ARP_OUT: InetHookNumber = InetHookNumber::Other(1);
 const ARPOP_REPLY: [u8; 2] = [0, 2];
 
-/// Adds what differs to a transaction, unless the kernel cannot filter ARP.
+/// Adds the table's changes to a transaction, unless the kernel cannot filter ARP.
 pub fn update(
     transaction: &mut Transaction,
     netlink: &Netlink,

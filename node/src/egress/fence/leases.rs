@@ -15,7 +15,7 @@ const TICK: Duration = Duration::from_millis(20);
 /// One arming of a slot.
 #[derive(Clone, Copy)]
 struct Arming {
-    /// Names it in heartbeats. Keys ascend.
+    /// Identifies the arming in heartbeats. Keys ascend.
     key: u32,
     at: Instant,
     length: Duration,
@@ -27,7 +27,7 @@ pub trait Slots: Send {
     /// The clock of the kernel's timers.
     fn now(&self) -> Instant;
     fn command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()>;
-    /// What is left of each timer, and the slots that have a grant.
+    /// Returns the remaining time of each armed slot, and the granted slots.
     fn read(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)>;
 }
 
@@ -53,7 +53,7 @@ impl Slots for Nftables {
 
 pub struct Leases {
     slots: Box<dyn Slots>,
-    /// By slot. A slot that is armed again forgets its key, so a grant matches only its own arming.
+    /// The armings by slot. Arming a slot again replaces its key, so a grant matches only its own arming.
     armings: BTreeMap<u32, Arming>,
     last_key: u32,
     /// The slots that have a grant, and about when the last of them expires.
@@ -116,13 +116,13 @@ impl Leases {
         Ok(self.granted.iter().any(|slot| armed.contains_key(slot)))
     }
 
-    /// The timers may be gone, because the rules were written again.
+    /// Call after the rules were rewritten, which may have removed the timers.
     pub fn forget_armings(&mut self) -> io::Result<()> {
         self.armings.clear();
         self.read().map(drop)
     }
 
-    /// Returns what is left of each timer.
+    /// Returns the remaining time of each armed slot.
     fn read(&mut self) -> io::Result<BTreeMap<u32, Duration>> {
         let now = self.slots.now();
         let (armed, granted) = self.slots.read()?;

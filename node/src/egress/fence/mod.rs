@@ -1,10 +1,10 @@
-//! Fencing: the kernel drops every frame from an Egress IP unless the Node hosts that IP under a valid lease.
+//! Fencing: the kernel drops every frame from an egress IP unless the Node hosts that IP under a valid lease.
 //!
 //! A lease is *armed* before its heartbeat is sent, which starts its timer in the kernel. The response only *grants*
 //! it, so no stall of the agent can extend a lease. `egress/FENCING.md` has the safety argument.
 //!
 //! The table has two writers. Only the session decides which frames pass, through [`Fence`]. The data plane decides
-//! which frames are checked, through [`checks`].
+//! which frames are checked, through [`build_check_table`].
 
 pub mod arp;
 mod leases;
@@ -31,12 +31,12 @@ pub struct Fence {
     /// The serial of the last transaction that was taken.
     requested: u64,
     written: Option<Written>,
-    /// All that the kernel has in `carried`, or may yet get by a transaction that is under way.
+    /// The IPs that are in the kernel's set `carried`, or that a pending transaction may add.
     open: Epochs,
 }
 
 impl Fence {
-    /// Reads what a predecessor has left, and changes nothing.
+    /// Reads the previous agent's fence, and changes nothing.
     pub fn open() -> io::Result<Fence> {
         let netlink = Netlink::netfilter()?;
         let present = Present::read(&netlink, TABLE)?;
@@ -59,7 +59,7 @@ impl Fence {
         (std::mem::replace(&mut self.requested, self.wanted.serial) != self.wanted.serial).then(|| self.wanted.clone())
     }
 
-    /// All that it may let through.
+    /// The IPs that the fence may let through.
     pub fn carried(&self) -> &Epochs {
         &self.open
     }
@@ -132,8 +132,8 @@ impl Fence {
         Ok(is_granted)
     }
 
-    /// The same without a leader. The kernel refuses this once the lease has lapsed, because then another Node may have
-    /// got the addresses.
+    /// Like a grant, but without a leader. The kernel refuses it once the lease has expired, because another Node may
+    /// have the IPs by then.
     pub fn extend(&mut self, key: u32) -> io::Result<bool> {
         self.command(Command::Extend, key)
     }

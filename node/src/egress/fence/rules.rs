@@ -27,25 +27,25 @@ pub const INHERITED: &str = "leases";
 
 /// Addresses with the epochs of their placements.
 pub type Epochs = BTreeMap<IpAddr, u64>;
-/// Begins each command frame. Reading it from the rules takes the capability that could also remove them.
+/// The prefix of each command frame. Reading it from the rules takes the capability that could also remove them.
 pub type Secret = [u8; 16];
 
-/// How long the usual lease lasts, and the one that the agent leaves to its successor.
+/// The durations of the regular lease and of the restart lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Lengths {
     pub usual: Duration,
     pub restart: Duration,
 }
 
-/// What a command frame does with its slot.
+/// The operation of a command frame on its slot.
 #[derive(Clone, Copy)]
 pub enum Command {
-    /// Withdraws its grant, and starts its timer.
+    /// Revokes the slot's grant, and starts its timer.
     Arm = 1,
     ArmForRestart,
-    /// Activates it, and revokes all others.
+    /// Grants the slot, and revokes all others.
     Grant,
-    /// The same, but only while a lease runs.
+    /// Like `Grant`, but only while a lease is valid.
     Extend,
 }
 
@@ -61,13 +61,13 @@ impl Command {
 
 const SLOT: Field = Field::Network(20, 4);
 
-/// Whether a set or chain belongs to [`grants`], and not to [`checks`].
+/// Whether a set or chain belongs to [`build_grant_table`], and not to [`build_check_table`].
 pub fn is_of_grants(name: &str) -> bool {
     let names = ["carried4", "carried6", "armed", "granted", "lease", "slots", "loopback", "commands", "grant"];
     name == INHERITED || names.contains(&name)
 }
 
-/// What [`checks`] refers to. While it is empty, it lets nothing through.
+/// The set and the chain that [`build_check_table`] refers to. They are empty, and so let nothing through.
 pub fn closed() -> Table {
     let mut table = Table::new(TABLE);
     table.set("carried", []);
@@ -86,7 +86,7 @@ pub fn command_rule(secret: &Secret) -> Rule {
     ours.is(Field::Network(0, 16), *secret).goto("commands")
 }
 
-/// What is let through, but for the chain `lease`.
+/// The session's part of the fence: the allowed IPs and the lease slots, without the chain `lease`.
 pub fn grants(carried: &Epochs, lengths: Lengths, secret: &Secret) -> Table {
     let mut table = Table::new(TABLE);
     // From the epochs, a successor learns which placements it has inherited.
@@ -129,7 +129,7 @@ pub fn checks(
     ports: &BTreeMap<u32, &str>,
 ) -> Table {
     let advertisement = Rule::ip(Family::V6).is(Field::Network(6, 1), [58]).is(Field::Network(40, 1), [136]);
-    // A frame speaks for an address as its source, as the sender in ARP, or as the target of a neighbour advertisement.
+    // A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour advertisement.
     let claims = [
         (Rule::ip(Family::V4), Field::Source),
         (Rule::ip(Family::V6), Field::Source),
@@ -138,7 +138,7 @@ pub fn checks(
     ];
     let fenced_claims = claims.into_iter().map(|(rule, field)| (rule.within(field, "fenced"), field));
     let foreign = fenced_claims.clone().map(|(rule, field)| rule.outside(field, "carried").discard());
-    // All but ARP and ICMPv6 speak only by their source, so the first rules decide most frames.
+    // Except for ARP and ICMPv6, only the source matters, so the first rules decide most frames.
     let plain = [Rule::ip(Family::V4), Rule::ip(Family::V6).differs(Field::Network(6, 1), [58])];
     let by_source = plain.into_iter().flat_map(|rule| {
         [

@@ -19,7 +19,7 @@ pub struct Kernel(Arc<Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {
-    /// Without it, the timers run in real time.
+    /// With `None`, the timers run in real time.
     time: Option<Instant>,
     rules: Option<(Lengths, Secret)>,
     carried: Epochs,

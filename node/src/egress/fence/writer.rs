@@ -17,13 +17,13 @@ pub struct Wanted {
     /// Counts the changes of the other fields.
     pub serial: u64,
     pub carried: Epochs,
-    /// Nothing is written before they are known.
+    /// Nothing is written until the durations are known.
     pub lengths: Option<Lengths>,
-    /// Whether the lease of a predecessor that renewed by transactions is still needed.
+    /// Whether the lease of an older agent, which renewed by transactions, is still needed.
     pub keeps_inherited: bool,
 }
 
-/// What the kernel has.
+/// The result of a committed transaction.
 pub struct Written {
     pub serial: u64,
     pub lengths: Lengths,
@@ -37,7 +37,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// `None` among the requests asks it to compare the kernel with what was last wanted.
+    /// `None` on the channel requests a repair with the last desired state.
     pub fn run(self, requests: &Receiver<Option<Wanted>>) {
         let (mut wanted, mut last) = (None, None::<(u64, Lengths, Secret)>);
         while let Ok(first) = requests.recv() {
@@ -74,7 +74,7 @@ impl Writer {
         let mut transaction = Transaction::begin();
         transaction.update(&table, &present);
         if !had_rule {
-            // Whoever removed the rule has revoked these.
+            // Removing the rule has revoked these grants.
             transaction.flush(TABLE, "granted");
             if inherits {
                 transaction.append_rule(TABLE, "lease", &lease_rule);

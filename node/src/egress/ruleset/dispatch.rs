@@ -26,7 +26,7 @@ pub fn dispatch(table: &mut Table, name: &str, far: Field, pods: impl IntoIterat
     table.map(name, SetKind::ToChain, elements);
 }
 
-/// The destinations that are not left alone, for a Pod that a map in the kernel sends to this chain.
+/// The destinations to which an Egress applies, for a Pod that the kernel's map sends to this chain.
 pub fn claimed(present: &Present, pod: IpAddr, chain: &str) -> Ranges<bool> {
     let is_claimed = |value: &Value| !matches!(value, Value::Goto(chain) if chain == LEFT_ALONE);
     Ranges::new(Family::of(pod), true, present.addresses(chain).map(|(start, value)| (start, is_claimed(value))))

@@ -1,4 +1,4 @@
-//! Filters traffic to Egress IPs and the tunnel, and from the Node itself to Pods.
+//! Filters traffic to egress IPs and the tunnel, and from the Node itself to Pods.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -40,10 +40,10 @@ fn icmp(family: Family, kind: u8) -> Rule {
 
 impl Plan<'_> {
     pub(super) fn guard(&self, table: &mut Table) {
-        // An Egress address answers echo requests and neighbour discovery. This comes before a NodePort's DNAT.
+        // An egress IP answers echo requests and neighbour discovery. This comes before a NodePort's DNAT.
         table.set("held", self.held());
         let held = both(|rule| rule.within(Destination, "held").goto("inbound"));
-        // What still comes from outside for an address that has moved on is not forwarded.
+        // Drop external packets to an IP that has moved to another Node, instead of forwarding them.
         table.networks("fenced", &self.fenced());
         let former = both(|rule| rule.within(Destination, "fenced").outside(Source, "internal").goto("not-held"));
         table.map(MISDIRECTED, SetKind::Dynamic, []);
@@ -88,7 +88,7 @@ impl Plan<'_> {
             .map(|family| icmp(family, family.pick(5, 137)).within(Field::Transport(24, family.width()), SELECTED));
         let redirects = [to_pod, about_pod].concat().into_iter().map(Rule::discard);
 
-        // Conntrack would take a tickle for a new connection, and NAT would give it another port.
+        // Conntrack would treat a tickle ACK as a new connection, and NAT would change its port.
         let is_tickle = |rule: Rule| rule.l4proto(TCP).is(Field::Transport(4, 8), [0; 8]);
         let tickles = [SELECTED, RESETTING].map(|set| both(|rule| is_tickle(rule).within(Destination, set).notrack()));
         // The Node's own errors about a tunnelled connection, such as "fragmentation needed", pass no prerouting.

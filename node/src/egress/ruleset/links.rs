@@ -13,7 +13,7 @@ use crate::netlink::nft::Field::{self, Destination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 use crate::netlink::tunnel;
 
-/// Adds a chain that gives a frame this destination and then does `rest`, and returns its name.
+/// Adds a chain that sets a frame's destination MAC address and then applies `rest`. Returns its name.
 fn send_to(table: &mut Table, mac: Mac, rest: fn(Rule) -> Rule) -> String {
     let name = format!("to-{:012x}", mac.into_iter().fold(0u64, |sum, byte| (sum << 8) | u64::from(byte)));
     table.chain(&name, None, [rest(Rule::any().send_to(mac))]);
@@ -21,7 +21,7 @@ fn send_to(table: &mut Table, mac: Mac, rest: fn(Rule) -> Rule) -> String {
 }
 
 impl Plan<'_> {
-    /// To which Node each frame in the tunnel goes.
+    /// The table that addresses each frame in the tunnel to its Node.
     pub fn tunnel(&self) -> Table {
         let mut table = Table::new(TUNNEL);
         table.chain("nowhere", None, [Rule::any().discard()]);
@@ -61,7 +61,7 @@ impl Plan<'_> {
             let before = deselected.get(&address).unwrap_or(&claimed);
             let chains =
                 claimed.zip(before, |now, then| if *now || *then { to_host.clone() } else { LEFT_ALONE.to_owned() });
-            // Conntrack must see what comes to a Pod, to know the Pod's answers from its own connections.
+            // Conntrack must see a Pod's inbound packets, to distinguish its replies from its own connections.
             inward.extend(route.gateway.is_none().then(|| (address, chains.clone())));
             outward.push((address, chains));
         }

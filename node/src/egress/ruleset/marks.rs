@@ -14,7 +14,7 @@ use crate::netlink::nft::{Field, Rule, Table};
 
 const SAVED: &str = "saved-marks";
 const LIFETIME: Option<Duration> = Some(Duration::from_secs(1));
-/// Stands in for the number of a bit, and says that any is saved.
+/// A pseudo bit number that means "at least one bit is saved".
 const ANY: u32 = 32;
 
 /// A rule for each direction, with the key of a bit in [`SAVED`].
@@ -68,7 +68,7 @@ impl Plan<'_> {
         [Rule::any().has_mark(neutral, neutral)].into_iter().chain(self.leaving_marks())
     }
 
-    /// A match for each mark that says that a packet is about to get an egress IP as its source.
+    /// A match for each mark of a packet that is about to be translated to an egress IP.
     pub(super) fn leaving_marks(&self) -> impl Iterator<Item = Rule> {
         let bridged = self.bridges().map(|_| RouteClass::BRIDGED);
         let ways: BTreeSet<_> = self.exits.values().map(|exit| exit.way).chain(bridged).collect();

@@ -84,7 +84,7 @@ impl Plan<'_> {
 }
 
 /// Rules for a NAT chain that fill [`BGP_ROUTERS`]. A router that has the speaker's session closes such a connection
-/// too soon for anybody to see its socket.
+/// too soon for its socket to be seen.
 pub fn note_bgp_connections(table: &mut Table) -> [Rule; 2] {
     table.map(BGP_ROUTERS, SetKind::Dynamic, []);
     both(|rule| {

@@ -9,7 +9,7 @@
 //! | `steer` | choose the route of a packet |
 //! | `ports` | choose source ports |
 //! | `snat` | apply SNAT, and check the result |
-//! | `guard` | protect Egress IPs and the tunnel, and reset connections |
+//! | `guard` | protect egress IPs and the tunnel, and reset connections |
 //! | `links` | set the MAC addresses of frames in the tunnel and on a Linux bridge |
 
 mod dispatch;
@@ -47,10 +47,10 @@ pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 pub const DROPS: [&str; 4] = ["unplaced", "unknown", "stray", MISDIRECTED];
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
 pub const SELECTED: &str = "selected";
-/// The map of this Node's selected Pods that says which of their traffic must leave from an Egress IP.
+/// The map of this Node's selected Pods that says which of their traffic must leave from an egress IP.
 const VERIFIED: &str = "verified";
 
-/// For some Pods, the destinations to which an Egress applies.
+/// The destinations to which an Egress applies, by Pod.
 pub type Claimed = BTreeMap<IpAddr, Ranges<bool>>;
 
 /// Bits of `ct state`: new, related, established or related, and invalid or untracked.
@@ -71,12 +71,12 @@ const TCP_FLAGS: Field = Field::Transport(13, 1);
 const SYN: [u8; 1] = [2];
 const ACK: [u8; 1] = [0x10];
 
-/// The chain that counts what leaves from an address.
+/// The name of the chain that counts the traffic from an egress IP.
 pub fn chain_of(address: IpAddr) -> String {
     format!("from-{address}").replace(':', ".")
 }
 
-/// The Pods that a predecessor's table treats as selected. Where it names no destinations, that holds for all.
+/// The traffic that the previous agent's table selects. A Pod without destinations is selected for all.
 pub fn inherited(present: &Present) -> Claimed {
     let everywhere = |(pod, _): (IpAddr, &Value)| (pod, Ranges::new(Family::of(pod), true, []));
     let mut claimed: Claimed = present.addresses(SELECTED).map(everywhere).collect();
@@ -88,13 +88,12 @@ pub fn inherited(present: &Present) -> Claimed {
     claimed
 }
 
-/// A rule for each family.
 fn both(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
     Family::BOTH.map(|family| rule(Rule::ip(family)))
 }
 
 impl Plan<'_> {
-    /// Whose traffic goes where, and under which source.
+    /// The table `inet holdfast`, which steers and translates the Pods' traffic.
     pub fn inet(&self, tunnel_mtu: Option<u32>) -> Table {
         let mut table = Table::new(INET);
         table.set("carried", self.exits.keys().copied());
@@ -123,11 +122,11 @@ impl Plan<'_> {
         table.networks("lans", &self.lans.iter().copied().collect());
     }
 
-    /// Rules that accept what no Egress applies to.
+    /// Rules that accept the traffic to exempt destinations.
     fn exempt(&self) -> Vec<Rule> {
         let mut rules = vec![both(|rule| rule.within(Destination, "internal"))];
         if !self.lans.is_empty() {
-            // With br_netfilter, what stays bridged passes the IP hooks all the same.
+            // With br_netfilter, bridged packets also pass the IP hooks.
             let in_lan = |rule: Rule, pod| rule.within(pod, "bridged").within(Destination, "lans");
             rules.push(both(|rule| in_lan(rule.has_none_of(Field::Status, DNAT), Initiator)));
             rules.push(both(|rule| in_lan(rule.has_any_of(Field::State, UNTRACKED), Source)));
@@ -135,7 +134,7 @@ impl Plan<'_> {
         rules.into_iter().flatten().map(Rule::accept).collect()
     }
 
-    /// The chain that decides the same after routing.
+    /// The same exemptions, for use after routing.
     fn exempt_chain(&self, table: &mut Table) {
         self.exempt_sets(table);
         table.set("bridged", self.local_pods().map(|(address, _)| address).filter(|it| self.is_bridged(*it)));
@@ -144,7 +143,7 @@ impl Plan<'_> {
         table.chain("exempt", None, self.exempt().into_iter().chain(asked));
     }
 
-    /// Matches the tunnel's outer packets. Chains that do not concern them let them go early.
+    /// Matches the tunnel's outer packets, so that chains can accept them early.
     fn vxlan(&self, rule: Rule) -> Rule {
         let rule = rule.l4proto(UDP).is(Field::Transport(2, 2), self.options.tunnel_port.to_be_bytes());
         rule.is(Field::Transport(12, 3), &self.options.tunnel_vni.to_be_bytes()[1..])

@@ -30,7 +30,7 @@ pub fn is_block_full(block: &RangeInclusive<u16>, connections: usize) -> bool {
     8 * connections >= 3 * block.len()
 }
 
-/// The source that connections get on this Node.
+/// The SNAT of connections on this Node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Translation {
     /// For a Pod of this Node.

@@ -21,7 +21,7 @@ fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Transla
     match path.verdict {
         Verdict::Snat(source) if pod.is_local => Some(Translation::Local(source, path.ports)),
         Verdict::Snat(source) => Some(Translation::Remote(source, path.ports.shared)),
-        // The first NAT of a connection counts. So this one keeps the CNI's masquerade, at 100, away.
+        // Only a connection's first NAT applies, so this one pre-empts the CNI's masquerade at priority 100.
         Verdict::Tunnel if pod.is_local => {
             let shared = if path.ports.shared == 0 { 0 } else { SHARED_BLOCK };
             Some(Translation::Local(address, PortBlocks { shared, ..path.ports }))
@@ -54,7 +54,7 @@ impl Plan<'_> {
         let mut rules = vec![from_guest(Rule::any()).jump(COUNT_SENT)];
         rules.extend(both(|rule| from_guest(rule).vmap(Source, "guest-snat")));
         rules.extend(note_bgp_connections(table));
-        // The kernel may choose an egress IP as the Node's own source, for a moment or for want of another.
+        // The kernel may choose an egress IP as the Node's own source, briefly or if it has no other.
         rules.extend(self.node_ips().map(|own| Rule::ip(Family::of(own)).within(Source, "held").snat(own, None)));
         rules.extend([Rule::any().jump("exempt"), Rule::any().jump(COUNT_SENT)]);
         rules.extend(both(|rule| rule.vmap(Source, "pod-snat")));

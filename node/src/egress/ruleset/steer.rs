@@ -57,8 +57,8 @@ impl Plan<'_> {
 
         let remote = both(|rule| rule.within(Translated, "carried").within(Destination, "remote").goto("to-tunnel"));
         let local = both(|rule| rule.within(Translated, "carried").within(Destination, SELECTED).goto("clamp"));
-        // A reply to an address that has moved on would reach the Pod's Node beside the tunnel, and count there as the
-        // start of a connection to the Pod.
+        // A reply to an IP that has moved would reach the Pod's Node outside the tunnel, and be tracked there as a new
+        // connection to the Pod.
         let former = both(|rule| rule.within(Translated, "fenced").outside(Initiator, "fenced").goto("stray"));
         table.chain("replies", None, [remote, local, former].concat());
 
@@ -78,7 +78,7 @@ impl Plan<'_> {
         self.exit_chains(table);
     }
 
-    /// Rules that accept what comes from other machines, and so from no unknown Pod of this Node.
+    /// Rules that accept packets from other machines, which cannot be from an unknown Pod of this Node.
     fn passing_through(&self) -> Vec<Rule> {
         let mut rules = Vec::new();
         for (index, uplink) in &self.uplinks {

@@ -9,23 +9,23 @@ use crate::egress::plan::Plan;
 use crate::netlink::nft::Field::Source;
 use crate::netlink::nft::{Rule, SetKind, Table, TableId, Value};
 
-/// The chain that counts those that pass.
+/// The chain that counts the packets of unknown Pods that are let through.
 pub const PASSED: &str = "unknown-passed";
 /// The set of the sources that are being held back.
 pub const ON_HOLD: &str = "on-hold";
 /// How long a source is held back from its first packet on, unless the agent renews that.
 pub const HOLD: Duration = Duration::from_secs(15);
-/// A source that is never named, such as a container of the Node's own, is held back at most once in this time.
+/// A source that the leader never sends, such as a container on the host, is held back at most once in this time.
 pub const SEEN: Duration = Duration::from_mins(10);
 
-/// The entries of some sources that have had their hold. Removing one gives a hold to the next Pod with that address.
+/// These sources as elements of the set `seen`. Removing one lets the next Pod with that IP be held back.
 pub fn seen(id: TableId, sources: impl IntoIterator<Item = IpAddr>) -> Table {
     let mut table = Table::new(id);
     table.map("seen", SetKind::Dynamic, sources.into_iter().map(|source| (source, Value::None)));
     table
 }
 
-/// The entries of some sources that are being held back. Removing them lets the next packet begin a new hold.
+/// These sources as elements of both hold sets. Removing them lets the next packet begin a new hold.
 pub fn held(id: TableId, sources: &BTreeSet<IpAddr>) -> Table {
     let mut table = seen(id, sources.iter().copied());
     table.map(ON_HOLD, SetKind::Dynamic, sources.iter().map(|source| (*source, Value::None)));

@@ -32,7 +32,7 @@ impl Session {
         self.outputs.push(Output::Heartbeat(Box::new(report)));
     }
 
-    /// Returns the key of the usual lease.
+    /// Returns the key of the regular lease.
     fn arm_leases(&mut self) -> io::Result<Option<u32>> {
         if self.stopping.is_some() && self.restart_lease.is_none() {
             self.restart_lease = self.fence.arm(true)?;

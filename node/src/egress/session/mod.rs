@@ -30,14 +30,14 @@ use super::probes::Probes;
 use super::standing::{OrderId, Standing};
 use super::witness::Witness;
 
-/// How long a stopping agent waits for the leader's farewell.
+/// How long a stopping agent waits for the leader's shutdown ack (`farewell`).
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(4);
 /// How much longer an idle agent waits for an answer. It has no lease to lose, and a new connection would add a TLS
 /// handshake to the work of a busy leader. HTTP/2 pings find a dead connection sooner.
 const IDLE_RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How much longer an idle agent waits before it repeats a heartbeat.
 const IDLE_TICK: Duration = Duration::from_secs(4);
-/// After the kernel has refused so many transactions in a row, the Node says that it cannot host addresses.
+/// After this many failed transactions in a row, the Node reports that it cannot host IPs.
 const REFUSED_MAX: u32 = 3;
 
 pub enum Input {
@@ -48,9 +48,9 @@ pub enum Input {
     Peer(PeerMessage),
     Committed(io::Result<Written>),
     DataPlane(Box<Standing>),
-    /// The agent is to stop, and to leave a lease of this length.
+    /// Shut down, and leave a restart lease of this duration.
     Stop(Duration),
-    /// [`Session::next_timer`] has come.
+    /// The time of [`Session::next_timer`] has been reached.
     Timer,
     /// The peers are due for a probe.
     Probe,
@@ -79,14 +79,14 @@ pub enum Output {
 struct Stream {
     lease: Duration,
     pace: Pace,
-    /// The last order that has come.
+    /// The last order received.
     received: OrderId,
-    /// The last order that the fence obeys. It is 0 until a grant has revoked whatever longer lease was in effect.
+    /// The last order that the fence enforces. It is 0 until a grant has revoked any longer lease.
     obeyed: u64,
     /// The routes for the first heartbeat, until that is sent.
     unreported_routes: Option<Vec<v1::PodRoute>>,
     has_granted: bool,
-    /// A grant that waits for a removal from the fence, and whether it is the farewell.
+    /// A grant that waits for a removal from the fence, and whether it is the shutdown ack.
     grant: Option<(u32, bool)>,
 }
 
@@ -96,7 +96,7 @@ pub struct Session {
     witness: Witness,
     probes: Probes,
     failpoints: Failpoints,
-    /// Draws nonces and jitter.
+    /// Generates nonces and jitter.
     random: StdRng,
     outputs: Vec<Output>,
     stream: Option<Stream>,
@@ -106,20 +106,20 @@ pub struct Session {
     topology: Parts,
     /// `None` until a leader has sent all routes.
     route_digests: Option<v1::RouteDigests>,
-    /// Set if the last grant has made the agent idle: until when that counts in place of a lease.
+    /// While the agent is idle, the time until which it is ready without a lease.
     idle_until: Option<Instant>,
     /// The data plane's part of the next report.
     standing: Standing,
     /// Orders for the data plane that wait for the fence.
     orders: Vec<Event>,
-    /// When the agent was asked to stop, and the lease that it is to leave behind.
+    /// The time of the stop request, and the duration of the restart lease.
     stopping: Option<(Instant, Duration)>,
-    /// The key of that lease.
+    /// The key of the restart lease.
     restart_lease: Option<u32>,
     has_farewell: bool,
     /// The lease state last sent to the data plane.
     is_leased: bool,
-    /// How many transactions in a row the kernel has refused, and why.
+    /// The number of consecutive failed transactions, and the last error.
     refused: Option<(u32, String)>,
 }
 
@@ -133,7 +133,7 @@ impl Session {
         seed: [u8; 32],
         now: Instant,
     ) -> Session {
-        // This lets it renew a predecessor's lease during an outage.
+        // This lets the agent renew the previous agent's lease during an outage.
         if let Some(usual) = witness.lease() {
             fence.set_lengths(Lengths { usual, restart: options.restart_lease });
         }

@@ -39,9 +39,9 @@ use super::witness::Witness;
 use crate::controller::{Controller, Replicas};
 use crate::ipam::sync::LIST;
 
-/// What a simulated agent runs on.
+/// The environment of a simulated agent.
 pub struct Machine {
-    /// Who the agent says it is.
+    /// The agent's identity.
     pub agent: AgentId,
     /// The controller's replicas.
     pub replicas: Replicas,
@@ -53,7 +53,7 @@ pub struct Machine {
     pub received: mpsc::UnboundedReceiver<PeerMessage>,
     /// The CNI ADDs that it serves after its start.
     pub adds: Vec<Add>,
-    /// Where the agent shows its state.
+    /// The agent's observable state.
     pub observed: Rc<RefCell<Observed>>,
 }
 
@@ -122,7 +122,7 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     }
 }
 
-/// The session reads only those that concern the lease.
+/// The session reads only the options that concern the lease.
 fn options() -> GatewayOptions {
     GatewayOptions { asks_witnesses: true, restart_lease: Duration::from_mins(1), ..GatewayOptions::default() }
 }

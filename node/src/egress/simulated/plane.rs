@@ -27,11 +27,11 @@ pub struct Observed {
     pub joined: Option<SystemTime>,
     /// When a leader that had listed the Pods last sent an update.
     pub listed: Option<SystemTime>,
-    /// The Egress IPs that it hosts.
+    /// The egress IPs that it hosts.
     pub hosted: usize,
     /// How often it was assigned an IP that it did not have in that epoch.
     pub taken: u64,
-    /// Its Pods whose Egress IP is hosted.
+    /// Its Pods whose egress IP is hosted.
     pub routed: usize,
     /// The Egress Nodes of its Pods.
     pub egress_nodes: BTreeSet<String>,
@@ -48,7 +48,7 @@ impl Observed {
         self.state.lapses.get()
     }
 
-    /// Why its last attempt at a session failed.
+    /// The error of its last attempt to open a session.
     pub fn refusal(&self) -> Option<String> {
         self.state.readings().refusal.clone()
     }
@@ -92,7 +92,7 @@ impl Plane {
         }
     }
 
-    /// When [`Plane::poll_status`] has news without an event.
+    /// The next time at which [`Plane::poll_status`] may change without an event.
     pub fn due(&self) -> Option<Instant> {
         self.claims.values().filter_map(|claim| claim.probed_until).min().filter(|_| self.is_leased)
     }
@@ -186,7 +186,7 @@ impl Plane {
         })
     }
 
-    /// The routes in the kernel. `None` while the predecessor's tables serve.
+    /// The routes in the kernel. `None` while the previous agent's tables are in use.
     pub fn programmed_routes(&self) -> Option<Vec<v1::PodRoute>> {
         let is_stale = |it: &v1::PodRoute| it.source.parse().is_ok_and(|ip| self.orders.is_reassigned(ip, &it.egress));
         self.orders.has_routes.then(|| self.orders.routes.values().filter(|it| !is_stale(it)).cloned().collect())

@@ -17,7 +17,7 @@ use crate::egress::options::GatewayOptions;
 use crate::egress::session::{Input, Output, Session};
 use crate::egress::witness::Witness;
 
-/// What a Node keeps from one agent to the next, until it reboots.
+/// The Node's state that survives an agent restart, but not a reboot.
 #[derive(Default)]
 pub struct Boot {
     pub kernel: Kernel,
@@ -40,7 +40,7 @@ pub enum Stimulus {
     Probe,
 }
 
-/// What the process does to the outside.
+/// An output of the process.
 pub enum Effect {
     Heartbeat(Box<v1::NodeReport>),
     CloseStream,

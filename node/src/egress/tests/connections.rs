@@ -1,4 +1,4 @@
-//! Which of a Pod's connections a change of its routes concerns.
+//! Tests of which connections a route change affects.
 
 use super::fixture::{Node, cidr, ip};
 use crate::egress::connections::Swept;
@@ -45,7 +45,7 @@ fn only_the_connections_whose_route_has_changed_are_touched() {
 }
 
 #[test]
-fn a_successor_leaves_alone_what_no_egress_applied_to() {
+fn a_restarted_agent_keeps_connections_that_no_egress_applied_to() {
     let claimed = Ranges::by_longest_prefix(Family::V4, false, [(cidr("192.0.2.0/24"), true)]);
     let mut swept = Swept::inherited(&Claimed::from([(ip(POD), claimed)]));
     let [changed, reselected] = swept.follow(&node([FIRST, None, None]).plan());

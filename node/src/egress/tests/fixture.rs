@@ -33,7 +33,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its Pods are behind a bridge of their own, as with flannel.
+    /// A Node whose Pods are behind their own bridge, as with flannel.
     pub fn routed() -> Node {
         let mut node = Node::with_uplink("eth0", "");
         node.link(3, "cni0", "bridge", &["10.244.1.1/24", "fd44:1::1/64"]);
@@ -41,7 +41,7 @@ impl Node {
         node
     }
 
-    /// Its Pods are hosts of the LAN.
+    /// A Node whose Pods are bridged to the LAN.
     pub fn bridged() -> Node {
         let mut node = Node::with_uplink("pods", "bridge");
         node.port(10, "eth0", "", UPLINK);
@@ -123,7 +123,7 @@ impl Node {
         self.network.links.entry(index).and_modify(|link| link.master = Some(bridge));
     }
 
-    /// Lets traffic leave from an address. Epoch 0 is that of a static Egress IP.
+    /// Lets traffic leave from an address. Epoch 0 is that of a static egress IP.
     pub fn host(&mut self, address: &str, epoch: u64) -> &mut v1::Assignment {
         self.exits.insert(ip(address), Exit { link: UPLINK, way: RouteClass::DIRECT, is_routed: false });
         let egress = format!("of {address}");

@@ -1,4 +1,4 @@
-//! The data plane without a kernel: what it plans, and the rule sets that it would program.
+//! Tests of the data plane's plans and rule sets, without a kernel.
 
 mod checks;
 mod cold_start;

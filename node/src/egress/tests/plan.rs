@@ -66,7 +66,7 @@ fn one_pod_takes_several_paths_by_destination() {
 }
 
 #[test]
-fn traffic_within_the_cluster_is_left_alone() {
+fn traffic_within_the_cluster_bypasses_the_gateway() {
     let (mut routed, mut bridged) = (Node::routed(), Node::bridged());
     for node in [&mut routed, &mut bridged] {
         node.options.except = vec![cidr("192.0.2.0/24")];

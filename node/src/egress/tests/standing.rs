@@ -1,4 +1,4 @@
-//! What a Node tells a new leader.
+//! Tests of a Node's report to a new leader.
 
 use std::sync::Arc;
 

@@ -94,13 +94,13 @@ struct Monitor {
     latest: Measurements,
     /// `None` before the first sample.
     trackers: Option<BTreeMap<PathId, PathTracker>>,
-    /// Since when replies to each address have been misdirected.
+    /// The time since which replies to each IP have been misdirected.
     misdirected: BTreeMap<IpAddr, Instant>,
     /// Conntrack's count of failed insertions, and when it last grew.
     nat_failures: (u64, Option<Instant>),
     /// When the last audit began, and how long it took.
     last_audit: Option<(Instant, Duration)>,
-    /// Whether a local Pod has opened any since then.
+    /// Whether a local Pod has opened a connection since the last audit.
     has_new_connections: bool,
 }
 

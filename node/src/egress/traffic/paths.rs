@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::Step;
 
-/// A step has stalled once so many attempts in a row have missed it, the first of them this long ago.
+/// A step has stalled after this many consecutive misses, the first of which is older than [`STALL_GRACE`].
 const MISSED_MIN: u64 = 3;
 pub const GRACE: Duration = Duration::from_secs(3);
 /// A stall ends when a connection passes, or after this time without any.
 pub const MEMORY: Duration = Duration::from_mins(2);
 
 /// How many connections have entered the Node and were sent on, how many early replies have come, and how many SYNs
-/// were retransmitted after they were sent on. A SYN that was dropped before has no conntrack entry, so it enters anew.
+/// were retransmitted after they were sent on. A SYN that was dropped before has no conntrack entry, so it enters
+/// again.
 pub type Counts = [u64; 4];
 
 #[derive(Default)]
@@ -19,7 +20,7 @@ pub struct PathTracker {
     counts: Counts,
     /// For `Step::Sent` and `Step::Answered`.
     misses: [Option<Misses>; 2],
-    /// Until when a previous agent may have known of a stall.
+    /// A stall that only the previous agent has seen may last until this time.
     unknown_until: Option<Instant>,
 }
 

@@ -26,11 +26,11 @@ const SAFE_VERSION: &str = "1.0.0";
 /// A runtime creates a sandbox's network namespace before it calls a plugin, but not this long before.
 const SANDBOX_SETUP: Duration = Duration::from_secs(10);
 
-/// What the checks read besides the CNI directories.
+/// The checks' inputs other than the CNI directories.
 pub struct Host {
     /// `/proc/sys`.
     pub sysctls: PathBuf,
-    /// Where containerd and CRI-O mount the network namespaces of Pods.
+    /// The directory in which containerd and CRI-O mount the network namespaces of Pods.
     pub netns: PathBuf,
     /// Whether the primary IP family of Services is IPv6.
     pub has_ipv6_services: bool,
@@ -98,8 +98,8 @@ impl Inspector {
         Inspection { networks: (!is_held_back).then_some(networks), problems }
     }
 
-    /// What is installed already counts as working unless a plugin says otherwise, because the runtime may search
-    /// several directories.
+    /// An installed network passes unless a plugin reports an error, because the runtime may search several
+    /// directories.
     async fn check_plugins(&mut self, bin_dir: &Path, network: &Conflist, is_installed: bool) -> Option<String> {
         for name in network.binaries() {
             let path = bin_dir.join(name);
@@ -171,7 +171,7 @@ impl Inspector {
         forwarding.into_iter().chain([bridge_netfilter]).filter_map(check).collect()
     }
 
-    /// The agent cannot read the runtime's settings. But Pods that no network of the directory explains give it away.
+    /// The agent cannot read the runtime's settings, but it can detect Pods that no network in this directory created.
     fn check_conf_dir(&self, conf_dir: &Path) -> Option<String> {
         if self.is_called || !foreign_networks(conf_dir).is_empty() {
             return None;

@@ -9,7 +9,7 @@ use super::*;
 use crate::ipam::install::Task;
 
 const EXAMPLE: &str = include_str!("../../../../deploy/agent/example/10-pods.conflist");
-/// What the reference plugins answer from 1.1 to 1.5, and from 1.6 on.
+/// The VERSION output of the reference plugins 1.1 to 1.5, and 1.6 or later.
 const OLD: &str = r#"["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0"]"#;
 const NEW: &str = r#"["0.3.1", "0.4.0", "1.0.0", "1.1.0"]"#;
 const BRIDGE_NF: &str = "sys/net/bridge/bridge-nf-call-iptables";
@@ -84,7 +84,7 @@ impl Node {
         fs::read_to_string(self.path("net.d/10-pods.holdfast.conflist")).ok()
     }
 
-    /// Installs what may be installed. Asserts that there is one problem for each of the texts, which contains it.
+    /// Runs the installation. Asserts that there is exactly one problem containing each of the texts.
     async fn expect(&mut self, expected: &[&str]) {
         let Inspection { networks, problems } = self.inspector.inspect(&self.installation).await;
         if let Some(networks) = networks {
@@ -129,7 +129,7 @@ async fn a_network_that_the_node_cannot_run_replaces_nothing() {
 }
 
 #[tokio::test]
-async fn a_plugin_is_asked_again_when_its_file_changes() {
+async fn a_plugin_is_queried_again_when_its_file_changes() {
     let mut node = Node::new();
     node.expect(&[]).await;
     node.remove("bin/bridge");
@@ -140,7 +140,7 @@ async fn a_plugin_is_asked_again_when_its_file_changes() {
 }
 
 #[tokio::test]
-async fn a_plugin_that_cannot_be_asked_is_trusted_up_to_1_0_0() {
+async fn a_plugin_that_cannot_be_queried_is_trusted_up_to_1_0_0() {
     let mut node = Node::new();
     node.remove("bin/bridge");
     symlink(node.path("only/on/the/node"), node.path("bin/bridge")).expect("a link");

@@ -23,7 +23,7 @@ fn with_first() -> io::Result<(TempDir, Journal, AttachmentId)> {
 }
 
 #[test]
-fn what_is_attached_is_told_before_what_has_ended() -> io::Result<()> {
+fn attachments_are_reported_before_releases() -> io::Result<()> {
     let (folder, journal, first) = with_first()?;
     assert_eq!(journal.end_vanished()?, []);
     let (journal, second) = (open(&folder, "2")?, add("second", "pod"));
@@ -38,7 +38,7 @@ fn what_is_attached_is_told_before_what_has_ended() -> io::Result<()> {
 }
 
 #[test]
-fn nothing_is_inherited_once_the_group_may_know_of_the_end() -> io::Result<()> {
+fn addresses_are_not_reused_once_their_release_may_be_reported() -> io::Result<()> {
     let (folder, journal, first) = with_first()?;
     let listed = journal.directory.records()?;
     journal.directory.end(&first)?;
@@ -50,7 +50,7 @@ fn nothing_is_inherited_once_the_group_may_know_of_the_end() -> io::Result<()> {
 }
 
 #[test]
-fn an_end_waits_for_the_add_of_its_container() -> io::Result<()> {
+fn a_release_waits_for_the_add_of_its_container() -> io::Result<()> {
     let ((_folder, journal, _), slow) = (with_first()?, add("slow", "another"));
     let adding = journal.begin(&slow);
     journal.directory.end(&slow.id)?;
@@ -71,7 +71,7 @@ fn an_add_without_a_uid_is_recorded_with_one_and_inherits_nothing() -> io::Resul
 }
 
 #[test]
-fn an_earlier_life_of_an_interface_is_recognised_by_its_addresses() -> io::Result<()> {
+fn an_outdated_attachment_is_detected_by_its_addresses() -> io::Result<()> {
     let (_folder, journal, first) = with_first()?;
     let mut listed = journal.directory.records()?;
     assert_eq!(journal.outdated(&listed), []);
@@ -81,7 +81,7 @@ fn an_earlier_life_of_an_interface_is_recognised_by_its_addresses() -> io::Resul
 }
 
 #[test]
-fn each_side_gets_back_what_it_has_lost() -> io::Result<()> {
+fn journal_and_ledger_restore_each_others_lost_records() -> io::Result<()> {
     let (folder, journal, first) = with_first()?;
     let listed = journal.directory.records()?;
     fs::write(journal.directory.journal().join(first.to_string()), "{\"torn")?;

@@ -8,7 +8,7 @@ use netlink_packet_netfilter::nftables::{ExpressionAttribute, Expressions, ListA
 use super::table::{Table, Value};
 use crate::netlink::ip::from_octets;
 
-/// Every expression works on the first register, so naming that says nothing.
+/// Every expression uses the first register, so the listing omits it.
 const NOISE: [&str; 5] = [
     "SourceRegister(Reg1), ",
     "DestinationRegister(Reg1), ",

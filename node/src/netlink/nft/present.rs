@@ -44,7 +44,7 @@ const NFTA_DATA_VALUE: u16 = 1;
 const NFTA_DATA_VERDICT: u16 = 2;
 const NFTA_VERDICT_CHAIN: u16 = 2;
 
-/// It is empty if the table does not exist.
+/// The sets and chains of a table in the kernel. Empty if the table does not exist.
 #[derive(Default)]
 pub struct Present {
     pub(super) sets: BTreeMap<String, Elements>,
@@ -76,7 +76,7 @@ impl Present {
             let flags = set.array(NFTA_SET_FLAGS).map_or(0, u32::from_be_bytes);
             Some((set.text(NFTA_SET_NAME)?, flags & NFT_SET_EVAL != 0))
         };
-        // An anonymous set belongs to a rule that somebody has added, and goes with it.
+        // An anonymous set belongs to another program's rule, and is removed with it.
         let names = or_missing(netlink.dump("listing sets", table.message(sets), name))?;
         for (set, is_dynamic) in names.into_iter().filter(|(name, _)| !name.starts_with("__")) {
             if is_dynamic {
@@ -118,15 +118,15 @@ impl Present {
     }
 }
 
-/// The comment that names a chain's hook, unless the kernel has taken the chain from its link. Some kernels keep such a
-/// chain when the link is deleted, and do not attach it to the next link of that name.
+/// The comment that names a chain's hook, unless the kernel has detached the chain from its link. Some kernels keep
+/// such a chain when the link is deleted, and do not attach it to the next link of that name.
 fn hook(chain: Attributes) -> Option<String> {
     let link = chain.get(NFTA_CHAIN_HOOK).and_then(|hook| hook.text(NFTA_HOOK_DEV)).unwrap_or_default();
     let is_true = |comment: &String| !comment.starts_with("Egress") || *comment == Hook::Egress(link).comment();
     comment(chain, NFTA_CHAIN_USERDATA).filter(is_true)
 }
 
-/// Which of these numbers a dynamic set has, each with the time until it expires. This does not wait for transactions.
+/// Returns the numbers that are in a dynamic set, each with its remaining time. Does not wait for transactions.
 pub fn look_up(
     netlink: &Netlink,
     table: TableId,

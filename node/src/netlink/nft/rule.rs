@@ -14,25 +14,25 @@ use crate::netlink::ip::{Family, Mac, octets};
 use crate::netlink::socket::{attribute, encoded, nested};
 
 const REGISTER: Register = Register::Reg1;
-/// The same register, where an attribute is a plain number.
+/// [`REGISTER`] as a plain number.
 const NFT_REG_1: u32 = 1;
-/// Its first four bytes. A concatenation continues in the registers that follow.
+/// The first 32-bit register. A concatenation continues in the following ones.
 const NFT_REG32_00: u32 = 8;
 const NFT_DYNSET_OP_UPDATE: u32 = 1;
 const NFT_DYNSET_OP_DELETE: u32 = 2;
 
-/// Something about a packet.
+/// A packet field or conntrack key that a rule can load.
 #[derive(Clone, Copy)]
 pub enum Field {
     Meta(MetaKey),
     /// An offset and a length in bytes, from the start of the network header.
     Network(u32, u32),
-    /// The same from the start of the transport header.
+    /// An offset and a length in bytes, from the start of the transport header.
     Transport(u32, u32),
     /// `ip saddr` and `ip daddr`, or those of IPv6.
     Source,
     Destination,
-    /// `ct original ip saddr`: who began the connection.
+    /// `ct original ip saddr`: the connection's initiator.
     Initiator,
     /// `ct original ip daddr`: the destination before DNAT.
     Asked,
@@ -50,7 +50,7 @@ pub enum Field {
     DestinationType,
     /// `ct id ^ NUMBER`.
     ConnectionId(u32),
-    /// This number, whatever the packet is.
+    /// A constant value.
     Constant(u32),
 }
 
@@ -230,7 +230,6 @@ impl Rule {
         rule.other("nat", nat)
     }
 
-    /// `reject with tcp reset`.
     pub fn reset(self) -> Rule {
         self.other("reject", vec![number(1, 1)])
     }
@@ -266,7 +265,6 @@ impl Rule {
         self.immediate(Register::Verdict, verdict(Verdict::Goto, Some(chain)))
     }
 
-    /// `return`.
     pub fn back(self) -> Rule {
         self.immediate(Register::Verdict, verdict(Verdict::Return, None))
     }
@@ -275,7 +273,7 @@ impl Rule {
         self.immediate(Register::Verdict, verdict(Verdict::Jump, Some(chain)))
     }
 
-    /// The rule's comment in the kernel. Rules are compared by it, because the kernel lists them in other words.
+    /// The rule's comment in the kernel. Rules are compared by it, because the kernel dumps them in another form.
     pub(super) fn digest(&self) -> String {
         format!("{:016x}", xxhash_rust::xxh3::xxh3_64(&encoded(&self.expressions)))
     }

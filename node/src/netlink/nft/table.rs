@@ -24,11 +24,11 @@ impl TableId {
     }
 }
 
-/// What an element has besides its key.
+/// The data of a set element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     None,
-    /// The key is the first behind an interval.
+    /// The key is the first address after an interval.
     End,
     Data(Vec<u8>),
     Goto(String),
@@ -61,14 +61,14 @@ pub struct Set {
     pub elements: Elements,
 }
 
-/// Where a base chain gets its packets, and with which priority.
+/// The hook and priority of a base chain.
 #[derive(Debug)]
 pub enum Hook {
     Filter(InetHookNumber, i32),
     Snat(i32),
     /// The Node's own packets, which are routed again if their mark changes.
     Reroute(i32),
-    /// Whatever is sent on this link.
+    /// All frames sent on this link.
     Egress(String),
 }
 

@@ -43,7 +43,7 @@ impl Transaction {
         netlink.change(&self.0)
     }
 
-    /// Changes what differs. Whatever is removed goes after all that refers to it.
+    /// Adds the differences between the two states. Objects are removed after everything that refers to them.
     pub fn update(&mut self, wanted: &Table, present: &Present) {
         let id = wanted.id;
         if present.is_empty() {
@@ -91,7 +91,7 @@ impl Transaction {
         unwanted.for_each(|name| self.remove_chain(id, name));
     }
 
-    /// Creates the table, its chains and its sets where they are missing, and leaves alone what they contain.
+    /// Creates the table, its chains and its sets if they are missing. Their contents stay as they are.
     pub fn declare(&mut self, wanted: &Table) {
         self.push(wanted.id, "", NLM_F_CREATE, NfTablesMessage::NewTable(table(wanted.id)));
         wanted.chains.iter().for_each(|(name, chain)| self.add_chain(wanted.id, name, chain));
@@ -109,12 +109,10 @@ impl Transaction {
         }
     }
 
-    /// Removes all elements of a set of numbers.
     pub fn flush(&mut self, id: TableId, set: &str) {
         self.replace_elements(id, set, &Elements::new());
     }
 
-    /// Gives the sets of a table their elements, whatever they have now.
     pub fn refill(&mut self, wanted: &Table) {
         wanted.sets.iter().for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
     }
@@ -220,7 +218,7 @@ impl Transaction {
                 Hook::Filter(number, priority) => ("filter", (*number).into(), *priority, None),
                 Hook::Snat(priority) => ("nat", InetHookNumber::PostRouting.into(), *priority, None),
                 Hook::Reroute(priority) => ("route", InetHookNumber::LocalOut.into(), *priority, None),
-                // It comes last, so that it sees what others have made of the packet.
+                // It runs last, so that it sees the packet after all other chains.
                 Hook::Egress(link) => ("filter", DevHookNumber::Egress.into(), i32::MAX, Some(link.clone())),
             };
             let mut hook = vec![nft::Hook::Number(number), nft::Hook::Priority(priority.cast_unsigned())];

@@ -9,10 +9,10 @@ use holdfast_cni::{Add, Address, Call, Code, Directory, Error, Ipam, MESSAGE_MAX
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-/// The longest wait for an agent that hangs. It is above the agent's longest `--add-wait`, and below the kubelet's 4 min.
+/// The timeout for an agent that hangs. It is above the agent's longest `--add-wait`, and below the kubelet's 4 min.
 const PATIENCE: Duration = Duration::from_secs(200);
 
-/// The specification's result.
+/// Returns the CNI result.
 pub fn add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<Value, Error> {
     if let Some(file) = &ipam.resolv_conf {
         let unread = |error| Code::Io.because(format!("ipam.resolvConf: {}: {error}", file.display()));

@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use holdfast_cni::{Call, Code, Command, Directory, Error, Ipam, Record, has_namespace};
 use serde::Deserialize;
 
-/// The key under which a GC lists what still exists.
+/// The key under which a GC lists the attachments that still exist.
 const VALID: &str = "cni.dev/valid-attachments";
 
 fn main() -> ExitCode {
