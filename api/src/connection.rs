@@ -43,7 +43,7 @@ pub async fn open(address: &str) -> io::Result<TcpStream> {
 pub struct Hosts(BTreeMap<String, IpAddr>);
 
 impl Hosts {
-    /// Where `host:port` is, if the host is one of these.
+    /// The socket address of `host:port`, if the host has an entry.
     fn resolve(&self, address: &str) -> Option<SocketAddr> {
         let (name, port) = address.rsplit_once(':')?;
         Some(SocketAddr::new(*self.0.get(&name.to_ascii_lowercase())?, port.parse().ok()?))

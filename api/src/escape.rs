@@ -44,7 +44,7 @@ pub fn exposition(text: &str) -> String {
 }
 
 #[test]
-fn only_what_is_not_text_is_escaped() {
+fn only_control_characters_are_escaped() {
     let text = "ä\\\u{1b}[1m\r\n\t\u{9b}\u{202e}";
     assert_eq!(line(text), "ä\\\\u001b[1m\\u000d\\n\\u0009\\u009b\\u202e");
     assert_eq!(lines(text), "ä\\\\u001b[1m\\u000d\n\t\\u009b\\u202e");

@@ -59,14 +59,14 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unknown_fate_has_both_its_code_and_its_detail() {
+    fn an_unknown_outcome_needs_both_the_code_and_the_detail() {
         let unknown = status(Reason::FateUnknown(FateUnknown { why: "leadership lost".into() }), "");
         assert_eq!(unknown.code(), Code::Unknown);
         assert_eq!(failure(&Status::unknown("a proxy said so")), None);
     }
 
     #[test]
-    fn details_that_are_noise_carry_nothing() {
+    fn malformed_details_have_no_reason() {
         let noise = Status::with_details(Code::Internal, "", vec![0xff, 0x01, 0x80].into());
         assert_eq!(failure(&noise), None);
     }

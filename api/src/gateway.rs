@@ -1,4 +1,4 @@
-//! Egress gateway computations that the leader and the agents share: port blocks, route digests and witness keys.
+//! Gateway computations that the leader and the agents share: port blocks, route digests and witness keys.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -23,12 +23,12 @@ pub fn digest_route(route: &v1::PodRoute) -> u64 {
 pub struct SourcePorts {
     /// For connections from a port below 1024, which servers such as NFS require. The smallest blocks may have none.
     pub privileged: RangeInclusive<u16>,
-    /// For all others.
+    /// For connections from any other port.
     pub unprivileged: RangeInclusive<u16>,
 }
 
 impl SourcePorts {
-    /// Those of a `PodRoute.port_block`. `None` if the Pod keeps its own ports.
+    /// The ports of a `PodRoute.port_block`. `None` if the Pod keeps its own ports.
     pub fn of(block: u32) -> Option<SourcePorts> {
         let depth = block.checked_ilog2().filter(|depth| *depth <= PORT_DEPTH_MAX)?;
         let part = |first: u32, count: u32| {

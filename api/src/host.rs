@@ -23,7 +23,7 @@ pub enum BadHost {
     /// An IPv6 address has no brackets, so its last group could be the port.
     #[error("HOST:PORT with an IPv6 address in brackets, such as [fd00::1]:7601")]
     Brackets,
-    /// Nobody can connect to it.
+    /// It is not an address that another machine can connect to.
     #[error("an address that others can connect to: no wildcard, multicast or zoneless link-local IP, and no port 0")]
     Undialable,
 }

@@ -6,7 +6,7 @@ use crate::v1;
 
 /// The longest time between two heartbeats of an agent that is not idle. A lease lasts for at least six.
 const HEARTBEAT: Duration = Duration::from_millis(500);
-/// How long the answer to a stream's first report may take, which waits for the ledger.
+/// The timeout for the response to a stream's first report, which waits for the ledger.
 const FIRST_ANSWER: Duration = Duration::from_secs(4);
 /// The reconnect delay, and the maximum jitter that an idle agent adds to it.
 const RECONNECT: Duration = Duration::from_millis(100);
@@ -18,7 +18,6 @@ pub const IPAM_HEARTBEAT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     lease: Duration,
-    /// When the last order came.
     heard: Instant,
     has_grant: bool,
     /// When the next heartbeat is due, if the last grant has made the agent idle.
@@ -36,12 +35,12 @@ impl Pace {
         HEARTBEAT.min(lease / 6)
     }
 
-    /// Takes note of an order.
+    /// Updates the timers for a received order.
     pub fn hear(&mut self, order: &v1::NodeOrder, now: Instant) {
         self.record_order(order, now, rand::random());
     }
 
-    /// The same with the caller's random number from 0 to 1.
+    /// As [`Pace::hear`], with `jitter` from 0 to 1 in place of a random number.
     pub fn record_order(&mut self, order: &v1::NodeOrder, now: Instant, jitter: f64) {
         self.heard = now;
         if order.lease != 0 {
@@ -76,7 +75,7 @@ pub fn ipam_pause(pause_ms: u32) -> Duration {
     jittered(pause_ms, rand::random()).max(IPAM_HEARTBEAT)
 }
 
-/// Up to a fifth less, so that agents that began together drift apart.
+/// Subtracts up to a fifth, so that agents that started together drift apart.
 fn jittered(millis: u32, jitter: f64) -> Duration {
     Duration::from_millis(millis.into()).mul_f64(1.0 - jitter / 5.0)
 }

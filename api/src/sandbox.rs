@@ -18,7 +18,7 @@ pub fn container_id(name: &str) -> &str {
 }
 
 #[test]
-fn only_the_suffix_is_taken_off() {
+fn container_id_strips_only_the_generated_suffix() {
     for id in ["c1", "c.again-1", "c.again-tomorrow"] {
         assert_eq!([container_id(id), container_id(&renamed(id, 7))], [id, id]);
     }

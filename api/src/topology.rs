@@ -5,7 +5,7 @@ use ring::digest::{SHA256, digest};
 
 use crate::v1;
 
-/// How many parts there are. With 5,000 Nodes, each has about 4 KiB.
+/// The number of parts. With 5,000 Nodes, each has about 4 KiB.
 pub const PARTS: usize = 64;
 
 /// A hash that is the same in every process. Names that differ in one character get unrelated ones.
@@ -36,14 +36,14 @@ pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
 /// The parts that an agent has received, from any leader.
 #[derive(Debug, Default)]
 pub struct Parts {
-    /// Each with its digest, and encoded, which takes a fifth of the memory.
+    /// The digest and the encoding of each part. Encoded, a part takes a fifth of the memory.
     parts: Vec<(u64, Vec<u8>)>,
-    /// Whether the last whole topology was made of exactly these.
+    /// Whether the last assembled topology consists of exactly these parts.
     are_joined: bool,
 }
 
 impl Parts {
-    /// For `NodeReport.topology_digests`.
+    /// The parts' digests, for `NodeReport.topology_digests`.
     pub fn digests(&self) -> Vec<u64> {
         self.parts.iter().map(|(digest, _)| *digest).collect()
     }

@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::limits::Limits;
 use crate::pool::{Close, Connection, Pool};
 
-/// Between two warnings of one kind. A client may cause thousands in a second.
+/// The minimum interval between two warnings of one kind. A client may cause thousands in a second.
 const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// Rate-limits a warning.
@@ -54,7 +54,7 @@ impl Admission {
         Admission { limits, state: Mutex::new(state) }
     }
 
-    /// Admits an anonymous connection, if need be in place of another.
+    /// At the limit, this closes another anonymous connection.
     pub fn enter(self: &Arc<Admission>, from: IpAddr, socket: Arc<dyn Close>) -> Ticket {
         let (mut state, limit) = (self.state.lock(), self.limits.anonymous);
         if state.anonymous.len() >= limit
@@ -73,7 +73,7 @@ impl Admission {
         self.state.lock().anonymous.len() >= self.limits.anonymous
     }
 
-    /// Closes the anonymous connections that have timed out. Returns when the next one may.
+    /// Closes the anonymous connections that have timed out. Returns the earliest time at which the next one can.
     pub fn expire(&self) -> Instant {
         let (mut state, now) = (self.state.lock(), Instant::now());
         while let Some((id, accepted)) = state.anonymous.oldest() {
@@ -86,7 +86,7 @@ impl Admission {
     }
 }
 
-/// The handle by which a server reports who is at the other end of a connection.
+/// The handle by which a server reports a connection's client.
 #[derive(Clone)]
 pub struct Ticket {
     id: u64,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The files that the API's clients leave for the store, other replicas, the HTTP port and outgoing connections.
+/// The file descriptors reserved for the store, other replicas, the HTTP port and outgoing connections.
 const RESERVED: usize = 1_024;
 /// Anonymous connections to an API. Thousands of agents may be in their TLS handshakes after a replica has restarted.
 const ANONYMOUS_MAX: usize = 4_096;
@@ -18,11 +18,11 @@ const HTTP_REQUEST: Duration = Duration::from_secs(20);
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most anonymous connections.
+    /// The maximum number of anonymous connections.
     pub anonymous: usize,
     /// How long a connection may stay anonymous.
     pub timeout: Duration,
-    /// The most authenticated connections.
+    /// The maximum number of authenticated connections.
     pub authenticated: usize,
 }
 
@@ -57,7 +57,7 @@ pub fn raise_open_files() {
 
 #[test]
 fn only_the_open_file_limit_bounds_the_agents() {
-    // An agent of 0.2.0 has one connection for IPAM, and one for the Egress gateway.
+    // An agent of 0.2.0 has one connection for IPAM, and one for the egress gateway.
     assert!(Limits::api_with(16_384).authenticated > 2 * 5_000);
     assert_eq!(Limits::api_with(524_288).authenticated, 524_288 - RESERVED - ANONYMOUS_MAX);
     assert_eq!(Limits::api_with(128), Limits { anonymous: 16, timeout: AUTHENTICATE, authenticated: 48 });

@@ -15,7 +15,6 @@ use crate::admission::{Admission, Warning};
 use crate::limits::Limits;
 use crate::socket::Socket;
 
-/// The pause after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The most connections that wait to be accepted: Linux's default `somaxconn`.
 pub(crate) const BACKLOG: u32 = 4_096;
@@ -66,7 +65,7 @@ pub struct Listener<L> {
 }
 
 impl<L: Accept> Listener<L> {
-    /// Takes over a socket.
+    /// Wraps a listening socket.
     pub fn new(socket: L, limits: Limits) -> Listener<L> {
         Listener { socket, admission: Arc::new(Admission::new(limits)), failure: Warning::default() }
     }
@@ -98,7 +97,7 @@ impl<L: Accept> Listener<L> {
 impl Listener<TcpListener> {
     /// Stops listening, and returns the connections in the backlog. Their clients may have sent requests already.
     pub fn close(self) -> Vec<(Socket<TcpStream>, SocketAddr)> {
-        // This asks the kernel, because tokio may not have heard of the newest connections. It does not block.
+        // This asks the kernel, because tokio may not have seen the newest connections. It does not block.
         let Ok(socket) = self.socket.into_std() else { return Vec::new() };
         let admit = |(stream, from): (std::net::TcpStream, SocketAddr)| {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)).ok()?;

@@ -20,7 +20,7 @@ pub struct Connection {
     pub socket: Arc<dyn Close>,
 }
 
-/// Connections by their ids, which rise with the time of their acceptance.
+/// Connections by ID. IDs increase in the order of acceptance.
 pub struct Pool<Client> {
     all: BTreeMap<u64, (Client, Connection)>,
     by_client: BTreeMap<Client, BTreeSet<u64>>,

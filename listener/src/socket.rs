@@ -44,7 +44,7 @@ impl<S: Send + 'static> Socket<S> {
 }
 
 impl<S: Unpin> Socket<S> {
-    /// The handle by which the server reports who the client is.
+    /// The handle by which the server reports this connection's client.
     pub fn ticket(&self) -> &Ticket {
         &self.ticket
     }

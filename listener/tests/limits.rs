@@ -50,7 +50,7 @@ impl Port {
     }
 }
 
-/// The positions of those that are still open.
+/// The indexes of the sockets that are still open.
 fn open(sockets: &mut [Socket<DuplexStream>]) -> Vec<usize> {
     let (cx, all) = (&mut Context::from_waker(Waker::noop()), 0..sockets.len());
     let is_open = |at: &usize| matches!(std::pin::Pin::new(&mut sockets[*at]).poll_flush(cx), Poll::Ready(Ok(())));

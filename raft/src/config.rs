@@ -12,9 +12,9 @@ use crate::storage::disk::FreeSpace;
 /// The configuration of a replica.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Its name, unique in the Raft cluster. It must be in `initial_members` for the replica to bootstrap one.
+    /// The replica's name, unique in the Raft cluster. It must be in `initial_members` to bootstrap a cluster.
     pub name: String,
-    /// Its own directory. Nothing else may write there.
+    /// The replica's data directory. Nothing else may write there.
     pub data_dir: PathBuf,
     /// `host:port` where the other replicas reach it.
     pub address: String,
@@ -29,8 +29,8 @@ pub struct NodeConfig {
     pub snapshots: SnapshotPolicy,
     /// Raft's timeouts.
     pub timings: Timings,
-    /// Free space in bytes. While fewer than a quorum of the voters have that much, the leader takes only commands that
-    /// free something or describe a Node. Below a quarter of it the leader takes none.
+    /// The disk watermark in bytes. While fewer than a quorum of voters have this much free, the leader accepts only
+    /// commands that release something or report a Node's state. Below a quarter of it, the leader accepts none.
     pub disk_watermark: u64,
     /// The policy for a `data_dir` on overlayfs or tmpfs.
     pub ephemeral_storage: EphemeralStorage,
@@ -48,16 +48,17 @@ pub struct NodeConfig {
 /// Bounds on proposals. A proposal that exceeds one is refused at once and never queued.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Commands in one entry. An entry is applied in one go, so this bounds how long readers wait.
+    /// The maximum number of commands in one entry. An entry is applied atomically, so this bounds how long readers
+    /// wait.
     pub entry_commands: usize,
-    /// Bytes in one entry. An entry has to fit into one append of 3 MiB with room to spare.
+    /// The maximum size of one entry, in bytes. An entry must fit into one append of 3 MiB with room to spare.
     pub entry_bytes: usize,
-    /// Commands that wait for a place in an entry.
+    /// The maximum number of queued commands.
     pub waiting_commands: usize,
-    /// Bytes of the commands that wait.
+    /// The maximum total size of the queued commands, in bytes.
     pub waiting_bytes: usize,
-    /// Entries that are proposed and not yet applied. A second one keeps the disk busy while the followers answer the
-    /// first.
+    /// The maximum number of entries that are proposed and not yet applied. A second one keeps the disk busy while the
+    /// followers acknowledge the first.
     pub entries_in_flight: usize,
 }
 
@@ -83,7 +84,7 @@ pub struct SnapshotPolicy {
     /// Entries kept in the log before a snapshot's last one. After a short outage, a replica catches up from them and
     /// needs no snapshot.
     pub keep_entries: u64,
-    /// Snapshot files that are kept; at least 1.
+    /// The number of snapshot files to keep; at least 1.
     pub keep_files: usize,
 }
 
@@ -134,18 +135,18 @@ impl Default for Timings {
 /// How the log is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogWrites {
-    /// raft-log's thread writes while the entries are on their way to the followers.
+    /// raft-log's thread writes in parallel with replication to the followers.
     #[default]
     Queued,
-    /// raft-log's thread writes and the caller waits for it. A simulation needs this, because its clock stands still
+    /// raft-log's thread writes and the caller blocks. A simulation needs this, because its clock does not advance
     /// while a thread outside its runtime works.
     Awaited {
-        /// For how long the leader's own proposals stay unwritten, as on a slow disk.
+        /// The delay before the leader's own proposals are written, to simulate a slow disk.
         leader_delay: Duration,
     },
 }
 
-/// The most bytes of entries that one append carries, so that it stays below [`MESSAGE_BYTES`].
+/// The maximum size of the entries in one append, which keeps the append below [`MESSAGE_BYTES`].
 pub(crate) const APPEND_BYTES: usize = 3 << 20;
 /// The largest message that a replica sends or accepts, in bytes.
 pub(crate) const MESSAGE_BYTES: usize = 8 << 20;
@@ -171,7 +172,7 @@ impl NodeConfig {
         }
     }
 
-    /// Checks the values' bounds and how they fit together.
+    /// Checks that the values are within their bounds and consistent with each other.
     pub fn validate(&self) -> Result<(), Error> {
         let bad = |key, why: &str| Err(Error::Config { key, why: why.to_owned() });
         if self.name.is_empty() {
@@ -199,7 +200,7 @@ impl NodeConfig {
         if timings.heartbeat.is_zero() || timings.election_min < timings.heartbeat * 2 {
             return bad("timings.election_min", "must be at least twice the heartbeat");
         }
-        // A replica stands by itself a heartbeat after the minimum at the earliest: see `PreVote::stand_when_due`.
+        // A replica starts an election no sooner than a heartbeat after the minimum: see `PreVote::run_election_timer`.
         if timings.election_max < timings.election_min + timings.heartbeat.max(Duration::from_millis(100)) {
             return bad(
                 "timings.election_max",

@@ -8,10 +8,10 @@ use holdfast_statemachine::rules::Rules;
 
 use crate::types::NodeId;
 
-/// How to make a replica start empty. Unlike deleting its files, this can be undone.
+/// The command that empties a replica's data directory. Unlike deleting the files, it can be undone.
 pub(crate) const SET_ASIDE: &str = "`holdfast snapshot set-aside --data-dir DIR`";
 
-/// How a replica whose data is unusable gets back. An only member has nobody to copy from.
+/// Recovery instructions for a replica whose data is unusable. A sole member has no peer to copy from.
 fn way_back(name: &str) -> String {
     format!(
         "check `holdfast status`. If the other members have a leader, run {SET_ASIDE}, start this replica, and run \
@@ -27,7 +27,7 @@ pub enum Error {
     /// A file or directory of the replica could not be read or written.
     #[error("{what} {}: {source}", path.display())]
     Io {
-        /// What was tried, such as `read`.
+        /// The operation that failed, such as `read`.
         what: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -40,7 +40,7 @@ pub enum Error {
         /// The data directory.
         path: PathBuf,
     },
-    /// New data would be created on a file system that does not last.
+    /// New data would be created on an ephemeral file system.
     #[error(
         "data-dir: {} is on {file_system}, which a reboot or a restart can erase: use a persistent volume, or set \
          HOLDFAST_REQUIRE_PERSISTENT_STORAGE=false if this file system does persist",
@@ -52,14 +52,14 @@ pub enum Error {
         /// The type of its file system.
         file_system: &'static str,
     },
-    /// A file does not hold what it should.
+    /// A file is corrupt.
     #[error("{} is damaged at byte {offset}: {why}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
         /// Where the damage begins, in bytes from the file's start.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the corruption.
         why: String,
     },
     /// The data directory belongs to another replica.
@@ -101,12 +101,12 @@ pub enum Error {
         /// The replica's name.
         name: String,
     },
-    /// Entries of an archive do not follow those that are there.
+    /// The entries of an archive do not continue the ledger.
     #[error("entry {wanted} is missing: the next one is {found}")]
     ArchiveGap {
-        /// The index that has to come next.
+        /// The expected index.
         wanted: u64,
-        /// The one that does.
+        /// The archive's next index.
         found: u64,
     },
     /// An entry of the log does not decode.
@@ -123,7 +123,7 @@ pub enum Error {
         "this build supports cluster version {known}, but {place} is at cluster version {found}: run a newer build"
     )]
     NewerRules {
-        /// What is at the newer cluster version.
+        /// The data that needs the newer cluster version.
         place: String,
         /// That cluster version.
         found: Rules,
@@ -133,7 +133,7 @@ pub enum Error {
     /// Stored data, or data that a leader sent, has a format that this build does not read. It is left as it is.
     #[error("{place}: {source}: run a build that supports this format")]
     NewerFormat {
-        /// What has the newer format.
+        /// The data that has the newer format.
         place: String,
         /// Both format versions.
         source: CodecError,
@@ -152,7 +152,7 @@ pub enum Error {
         /// The replica's name.
         name: String,
     },
-    /// The files of the ledger's store have lost what was written to them.
+    /// The files of the ledger's store have lost data.
     #[error(
         "{}: {why}; the disk may be failing; the next start rebuilds the ledger from the snapshot and the log",
         dir.display()
@@ -160,7 +160,7 @@ pub enum Error {
     Rotten {
         /// The store's directory.
         dir: PathBuf,
-        /// What is lost.
+        /// A description of the lost data.
         why: String,
     },
     /// This replica was removed from the Raft cluster.
@@ -228,7 +228,7 @@ pub enum Error {
     Config {
         /// The field of [`NodeConfig`](crate::NodeConfig).
         key: &'static str,
-        /// What is allowed.
+        /// The constraint that the value violates.
         why: String,
     },
     /// Raft stopped.
@@ -242,7 +242,7 @@ impl Error {
         move |source| Error::Io { what, path, source }
     }
 
-    /// The error of the ledger's store or of a snapshot. `place` says what was read.
+    /// Wraps an error of the ledger's store or of a snapshot. `place` names the data that was read.
     pub(crate) fn store(place: impl Into<String>, error: StoreError) -> Error {
         match error {
             StoreError::Rules { found, known } => Error::NewerRules { place: place.into(), found, known },
@@ -251,7 +251,6 @@ impl Error {
         }
     }
 
-    /// The error of an entry of the log that does not decode.
     pub(crate) fn entry(index: u64, source: CodecError) -> Error {
         if source.is_newer() {
             return Error::NewerFormat { place: format!("entry {index}"), source };
@@ -265,7 +264,7 @@ impl Error {
         Error::NewerRules { place, found, known: holdfast_statemachine::rules::NEWEST }
     }
 
-    /// Whether the data is sound and only a newer build reads it.
+    /// Whether the data is intact, but only a newer build can read it.
     pub(crate) fn is_newer(&self) -> bool {
         matches!(self, Error::NewerRules { .. } | Error::NewerFormat { .. })
     }
@@ -277,7 +276,7 @@ pub enum ProposeError {
     /// Too many commands are waiting already. Nothing was done; try again later.
     #[error("too many pending proposals ({commands} commands, {bytes} bytes)")]
     Overloaded {
-        /// The commands that are waiting.
+        /// The number of queued commands.
         commands: usize,
         /// Their size in bytes.
         bytes: usize,
@@ -285,15 +284,15 @@ pub enum ProposeError {
     /// The commands do not fit into one entry. Nothing was done.
     #[error("{size} {unit} in one proposal; at most {max} are allowed")]
     TooLarge {
-        /// What was counted: `commands` or `bytes`.
+        /// The unit of `size` and `max`: `commands` or `bytes`.
         unit: &'static str,
-        /// How many there are.
+        /// The size of the proposal.
         size: usize,
-        /// How many are allowed.
+        /// The limit.
         max: usize,
     },
-    /// Fewer than a quorum of the voters have enough free space for what the commands do. Nothing was done. Releases
-    /// and deletions still go through while a quorum has a quarter of the watermark free.
+    /// Fewer than a quorum of the voters have enough free space for these commands. Nothing was done. Releases and
+    /// deletions still succeed while a quorum has a quarter of the watermark free.
     #[error(
         "fewer than a quorum of replicas have {watermark} bytes of free disk space: {free:?}; free up space on their \
          disks"
@@ -307,13 +306,13 @@ pub enum ProposeError {
     /// The commands may or may not be applied, now or later. Repeating them is safe, because commands are idempotent.
     #[error("outcome unknown: {why}")]
     Unknown {
-        /// What happened.
+        /// The cause.
         why: String,
     },
     /// The commands were not proposed before the deadline. Nothing was done.
     #[error("timed out before the write was proposed: {why}")]
     Deadline {
-        /// The last obstacle.
+        /// The reason for the last failed attempt.
         why: String,
     },
     /// This replica does not lead, and the proposal must not be forwarded. Nothing was done.
@@ -325,7 +324,7 @@ pub enum ProposeError {
     /// This replica is not a cluster member yet. Nothing was done.
     #[error("not ready: {why}")]
     NotReady {
-        /// What it waits for.
+        /// The condition that the replica is waiting for.
         why: String,
     },
     /// This replica is stopping. Nothing was done.
@@ -339,13 +338,13 @@ pub enum ReadError {
     /// No read index was confirmed before the deadline.
     #[error("timed out waiting for a linearizable read: {why}")]
     Deadline {
-        /// The last obstacle.
+        /// The reason for the last failed attempt.
         why: String,
     },
     /// This replica is not a cluster member yet.
     #[error("not ready: {why}")]
     NotReady {
-        /// What it waits for.
+        /// The condition that the replica is waiting for.
         why: String,
     },
     /// This replica is stopping.
@@ -353,7 +352,7 @@ pub enum ReadError {
     Stopping,
 }
 
-/// Why the members were not changed.
+/// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
     /// No member has this name.
@@ -365,7 +364,7 @@ pub enum MemberError {
     /// The member that was to be replaced has its data.
     #[error("{name} is a member and still has its data: there is nothing to replace")]
     NothingToReplace {
-        /// Its name.
+        /// The member's name.
         name: String,
     },
     /// The Raft cluster's state does not allow the change.
@@ -389,13 +388,13 @@ pub enum MemberError {
     /// The change was not complete before the deadline. It may still complete, and repeating it is safe.
     #[error("timed out: {why}")]
     Deadline {
-        /// How far it came.
+        /// The step that did not finish.
         why: String,
     },
     /// This replica is not a cluster member yet.
     #[error("not ready: {why}")]
     NotReady {
-        /// What it waits for.
+        /// The condition that the replica is waiting for.
         why: String,
     },
 }

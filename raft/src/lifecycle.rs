@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Whether a replica was asked to stop, and why it cannot go on. Clones share the state.
+/// The shutdown state and the fatal error of a replica. Clones share the state.
 #[derive(Clone, Debug)]
 pub(crate) struct Lifecycle {
     stopping: Arc<AtomicBool>,
@@ -25,7 +25,6 @@ impl Default for Lifecycle {
 }
 
 impl Lifecycle {
-    /// Records that the replica was asked to stop.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
     }
@@ -34,7 +33,7 @@ impl Lifecycle {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// The replica is done, and answers the others no more.
+    /// From now on the replica rejects peer RPCs.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
     }
@@ -43,7 +42,7 @@ impl Lifecycle {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// Notes why the replica cannot go on. Only the first reason is kept: later ones are its consequences.
+    /// Only the first error is kept: later ones are its consequences.
     pub(crate) fn fail(&self, why: &impl ToString) {
         self.failure.send_if_modified(|failure| {
             let is_first = failure.is_none();
@@ -55,7 +54,7 @@ impl Lifecycle {
         });
     }
 
-    /// The replica cannot go on, because it has failed to write `what`.
+    /// Reports a failure to write `what` as fatal.
     pub(crate) fn fail_to_write(&self, what: &str, why: &str) {
         self.fail(&format!(
             "cannot write {what}: {why}; free up space on the data directory's disk or repair it, then restart the \
@@ -63,7 +62,7 @@ impl Lifecycle {
         ));
     }
 
-    /// Resolves with the reason once the replica cannot go on.
+    /// Waits for a fatal error, and returns it.
     pub(crate) async fn failure(&self) -> String {
         let mut failure = self.failure.subscribe();
         let why = match failure.wait_for(Option::is_some).await {
@@ -77,7 +76,7 @@ impl Lifecycle {
 /// The tasks of a replica. Dropping this aborts them.
 ///
 /// The replica holds this. A task that holds the replica therefore keeps its files open until the task ends by itself,
-/// so only the formation does.
+/// so only the bootstrap task does.
 #[derive(Debug)]
 pub(crate) struct Tasks {
     running: Mutex<JoinSet<()>>,
@@ -89,8 +88,7 @@ impl Tasks {
         Tasks { running: Mutex::new(JoinSet::new()), lifecycle }
     }
 
-    /// Runs a task until the replica stops. A panic in it is a failure of the replica, which could not do without the
-    /// task.
+    /// Runs a task until the replica stops. Every task is essential, so a panic is fatal.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let lifecycle = self.lifecycle.clone();
         let mut running = self.running.lock();
@@ -120,7 +118,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_panics_is_a_failure_of_its_replica() {
+    async fn a_task_panic_is_fatal() {
         let lifecycle = Lifecycle::default();
         let tasks = Tasks::new(lifecycle.clone());
         tasks.spawn(async { panic!("row {}", 7) });

@@ -36,7 +36,7 @@ pub struct Status {
     pub snapshot: Option<u64>,
     /// The last index that was purged from its log.
     pub purged: Option<u64>,
-    /// The ledger's revision here.
+    /// The local ledger's revision.
     pub revision: Revision,
     /// The cluster version, and what blocks a newer one.
     pub rules: RulesStatus,
@@ -45,7 +45,7 @@ pub struct Status {
     /// By how many milliseconds this replica's clock is ahead of the ledger's. `None` until it has applied a proposal
     /// since the start. A proposal that it applied late counts as skew until the next one.
     pub clock_skew_ms: Option<i64>,
-    /// Free space where its data is, in bytes.
+    /// The free space on its data disk, in bytes.
     pub free_bytes: u64,
     /// Whether it is the leader, and refuses commands because too few voters have disk space.
     pub disks_full: bool,
@@ -55,7 +55,7 @@ pub struct Status {
     pub ledger_broken: bool,
     /// Whether it leads, and has found rows that differ while no majority agrees.
     pub rows_disputed: bool,
-    /// How old a read here may be; see [`Node::staleness`](crate::Node::staleness).
+    /// The staleness bound of a local read; see [`Node::staleness`](crate::Node::staleness).
     pub staleness: Option<Duration>,
     /// The members, ordered by name.
     pub members: Vec<MemberStatus>,
@@ -66,12 +66,12 @@ pub struct Status {
 pub enum Phase {
     /// It waits for the other initial members, to bootstrap the Raft cluster.
     Forming {
-        /// What it waits for.
+        /// The condition that bootstrap is waiting for.
         why: String,
     },
     /// Its data directory is empty, and the Raft cluster already exists. It waits for `member add` or `member replace`.
     Outside {
-        /// What to do, with the command that does it.
+        /// Instructions for the operator, with the command to run.
         why: String,
     },
     /// It is a cluster member.
@@ -117,9 +117,9 @@ pub struct MemberStatus {
     pub leader: bool,
     /// The last index up to which its log is known to match the leader's. Only the leader knows it.
     pub matched: Option<u64>,
-    /// Its free space in bytes when the leader last asked. Only the leader knows it.
+    /// Its free space in bytes at the last poll. Only the leader knows it.
     pub free_bytes: Option<u64>,
-    /// Its build when the leader last asked. Only the leader knows it.
+    /// Its build at the last poll. Only the leader knows it.
     pub build: Option<Build>,
     /// Whether this replica has learned since its start that the member's ledger differs from the majority's.
     pub diverged: bool,
@@ -130,12 +130,11 @@ pub struct MemberStatus {
 pub struct Build {
     /// The newest cluster version that it supports.
     pub rules: Rules,
-    /// Its version, for people.
+    /// Its release version, for display.
     pub version: String,
 }
 
 impl Build {
-    /// The build of this process.
     pub(crate) fn this() -> Build {
         Build { rules: NEWEST, version: env!("CARGO_PKG_VERSION").to_owned() }
     }
@@ -148,21 +147,22 @@ pub struct RulesStatus {
     pub in_force: Rules,
     /// The newest cluster version that this replica's build supports.
     pub known: Rules,
-    /// What blocks the newest cluster version that any member supports. Only the leader knows it.
+    /// The reasons why the cluster version is below the newest one that any member supports. Only the leader knows
+    /// them.
     pub held_back: Vec<HeldBack>,
 }
 
 /// A reason why the cluster version is not raised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeldBack {
-    /// A member's build does not know them.
+    /// A member's build does not support it.
     Member {
         /// Its name.
         name: String,
         /// The newest cluster version that its build supports; `None` if it is unreachable or reports none.
         known: Option<Rules>,
     },
-    /// An operator holds them back by a setting.
+    /// An operator has set a hold.
     Operator {
         /// The newest cluster version that the setting allows.
         hold: Rules,

@@ -36,9 +36,7 @@ openraft::declare_raft_types!(
         SnapshotData = SnapshotFile,
 );
 
-/// openraft, with these types.
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
-/// An entry of the log.
 pub(crate) type Entry = openraft::Entry<TypeConfig>;
 /// The id of an entry: its term, its leader, its index.
 pub(crate) type LogId = openraft::LogId<NodeId>;
@@ -48,9 +46,8 @@ pub(crate) type Vote = openraft::Vote<NodeId>;
 pub(crate) type StoredMembership = openraft::StoredMembership<NodeId, Member>;
 /// The last entry in a snapshot, the membership there, and the snapshot's id.
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<NodeId, Member>;
-/// The voters and learners of a cluster.
 pub(crate) type Membership = openraft::Membership<NodeId, Member>;
-/// An error of the log or of the state machine. openraft stops for good when it gets one.
+/// An error of the log or of the state machine. openraft stops permanently when it gets one.
 pub(crate) type StorageError = openraft::StorageError<NodeId>;
 
 /// A member's name and address.
@@ -65,7 +62,7 @@ pub struct Member {
 /// A snapshot's file, complete or being received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
 }
 
@@ -78,7 +75,7 @@ pub struct Proposal {
     /// Set when the entry is given to the log; from then on it may be committed. Only the replica that proposed the
     /// entry has this flag.
     pub(crate) logged: Option<Arc<AtomicBool>>,
-    /// The traces of the requests whose commands these are. Only that replica has them, too.
+    /// The traces of the requests in this entry. Only the proposing replica has them.
     pub(crate) traces: Traces,
 }
 

@@ -87,7 +87,7 @@ impl Access {
 }
 
 #[test]
-fn a_token_is_not_shown() {
+fn a_token_is_redacted_in_debug_output_and_errors() {
     let access = Access { token: Some("secret".to_owned()), ..Access::default() };
     assert!(!format!("{access:?}").contains("secret"));
     let refused = access.authorization().expect_err("the connection is in plain text");

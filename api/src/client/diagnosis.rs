@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::access::Access;
 use crate::tls;
 
-/// What an HTTP/2 client sends first: the preface and an empty SETTINGS frame (RFC 9113, section 3.4).
+/// The first bytes that an HTTP/2 client sends: the preface and an empty SETTINGS frame (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// The diagnosis of a plain HTTP server.

@@ -9,12 +9,12 @@ use super::{Client, ClientError, Repeat, ledger, with_causes};
 use crate::v1;
 use crate::v1::dry_run_request::Call;
 
-/// A private copy of the ledger on one replica. It is dropped with this.
+/// A private copy of the ledger on one replica. Dropping this discards the copy.
 #[derive(Debug)]
 pub struct DryRun {
-    /// The state that was copied.
+    /// The ledger state that was copied.
     pub header: v1::Header,
-    /// What the proposals so far would change, in order.
+    /// The changes that the proposals so far would make, in order.
     pub changes: Vec<v1::Change>,
     requests: UnboundedSender<v1::DryRunRequest>,
     responses: Streaming<v1::DryRunResponse>,
@@ -22,7 +22,7 @@ pub struct DryRun {
 }
 
 impl Client {
-    /// Has the first replica that answers copy its ledger, with all writes that were acknowledged before.
+    /// Starts a dry run on the first replica that responds. Its copy of the ledger has every acknowledged write.
     pub async fn dry_run(&self) -> Result<DryRun, ClientError> {
         let open = |channel, request: Request<()>| async move {
             let (requests, sent) = unbounded();
@@ -48,7 +48,7 @@ impl DryRun {
         Ok(self.ask(Call::Propose(request)).await?.into_iter().flat_map(|part| part.results).collect())
     }
 
-    /// What [`Client::declarations`] would return after the proposals so far.
+    /// The result that [`Client::declarations`] would return after the proposals so far.
     pub async fn declarations(&mut self) -> Result<Vec<v1::DeclarationsResponse>, ClientError> {
         let parts = self.ask(Call::Declarations(v1::DeclarationsRequest {})).await?;
         Ok(parts.into_iter().filter_map(|part| part.declarations).collect())

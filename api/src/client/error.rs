@@ -13,7 +13,7 @@ pub enum ClientError {
     /// An endpoint is neither `host:port` nor a URL.
     #[error("{endpoint:?} is not a valid endpoint: expected HOST:PORT")]
     Endpoint {
-        /// What was given.
+        /// The endpoint as given.
         endpoint: String,
     },
     /// No endpoint answered. Nothing was done.
@@ -36,23 +36,23 @@ pub enum ClientError {
     Invalid {
         /// The field's path.
         field: String,
-        /// What it held.
+        /// The rejected value.
         value: String,
-        /// What is allowed.
+        /// A description of the allowed values.
         allowed: String,
     },
-    /// Nothing has the given name. Nothing was done.
+    /// No object has the given name. Nothing was done.
     #[error("no {kind} named {name}")]
     NotFound {
-        /// Its kind.
+        /// The object's kind.
         kind: String,
-        /// Its name.
+        /// The object's name.
         name: String,
     },
     /// A limit was reached. Nothing was done; retry with backoff.
     #[error("overloaded: at most {limit} {what}")]
     Overloaded {
-        /// What is limited.
+        /// The limited resource.
         what: String,
         /// The limit.
         limit: u64,
@@ -63,15 +63,15 @@ pub enum ClientError {
          (`holdfast status` shows how much each has)"
     )]
     DiskFull {
-        /// How many voters have enough room.
+        /// The number of voters with enough space.
         voters_with_room: u32,
-        /// How many are needed.
+        /// The number required.
         quorum: u32,
     },
     /// The write may have been applied, or may be applied later. Retrying it is safe.
     #[error("outcome unknown; safe to retry: {why}")]
     FateUnknown {
-        /// What happened.
+        /// The cause.
         why: String,
     },
     /// The requested revision has been compacted.
@@ -85,7 +85,7 @@ pub enum ClientError {
     /// The controller's current state does not allow the call. Nothing was done.
     #[error("{why}")]
     Refused {
-        /// Why.
+        /// The reason.
         why: String,
     },
     /// A status that the contract does not define.
@@ -106,7 +106,7 @@ struct Tried<'a>(&'a [(String, String)]);
 
 impl fmt::Display for Tried<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Often all fail alike.
+        // Endpoints often fail for the same reason.
         for (at, same) in self.0.chunk_by(|(_, one), (_, other)| one == other).enumerate() {
             let between = if at == 0 { "" } else { "; " };
             let endpoints: Vec<&str> = same.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
@@ -132,7 +132,7 @@ impl ClientError {
         }
     }
 
-    /// The error that a status carries. `None` if another replica may still serve the call.
+    /// `None` if another replica may still serve the call.
     pub(super) fn of(status: &Status) -> Option<ClientError> {
         Some(match failure(status)? {
             Reason::Invalid(it) => ClientError::Invalid { field: it.field, value: it.value, allowed: it.allowed },

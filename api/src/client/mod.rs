@@ -44,7 +44,7 @@ const BACKGROUND_BACKOFF: ExponentialBackoff =
     ExponentialBackoff { min: BACKOFF, max: Duration::from_millis(1_600), jitter: 0.5 };
 /// The timeout per endpoint in the first round, so that a hanging replica costs little. Later rounds allow more.
 const FIRST_ROUND: Duration = Duration::from_secs(5);
-/// The largest answer that is accepted, in bytes. Pages are far smaller, but an explanation names every Node.
+/// Pages are far smaller than this, but an explanation names every Node.
 const ANSWER_MAX: usize = 64 << 20;
 
 /// A client of the controller. Every replica accepts every request, so a dead endpoint costs only one attempt. Clones
@@ -58,9 +58,9 @@ pub struct Client {
     timeout: Duration,
     /// The header that has the token, if the client has one.
     authorization: Option<MetadataValue<Ascii>>,
-    /// The value of [`CLUSTER_HEADER`], once a survey has found it.
+    /// The value of [`CLUSTER_HEADER`], once the cluster check has found it.
     cluster: Option<MetadataValue<Ascii>>,
-    /// Set if an endpoint was silent in the survey, until the next proposal.
+    /// Set if an endpoint did not respond to the cluster check, until the next proposal.
     leader_may_hang: Arc<AtomicBool>,
 }
 
@@ -90,16 +90,17 @@ enum Repeat {
     Write,
     /// Applying the call twice is the same as applying it once. It is retried even if no endpoint can be connected to.
     Idempotent,
-    /// The same, with exponential backoff and jitter. Every Node makes the call, so thousands may be retrying at once.
+    /// As `Idempotent`, with exponential backoff and jitter. Every Node makes the call, so thousands may be retrying at
+    /// once.
     Background,
 }
 
 impl Repeat {
-    /// How long an endpoint may take for the call. `left` is for this endpoint and `others` after it.
+    /// The timeout for one endpoint. `left` is shared between this endpoint and the `others` after it.
     fn share(self, round: usize, left: Duration, others: usize) -> Duration {
         let share = left / u32::try_from(others + 1).unwrap_or(u32::MAX);
         match self {
-            // Whatever ends it early leaves its outcome unknown.
+            // An early timeout would leave its outcome unknown.
             Repeat::Write => left,
             Repeat::Read | Repeat::Idempotent | Repeat::Background if round == 0 => share.min(FIRST_ROUND),
             Repeat::Never | Repeat::Read | Repeat::Idempotent | Repeat::Background => share,
@@ -116,9 +117,8 @@ impl Repeat {
     }
 }
 
-/// The result of an attempt that failed.
 enum Attempt {
-    /// There is nobody to connect to. Nothing was done.
+    /// No connection could be opened. Nothing was done.
     Absent(String),
     /// The two sides disagree about TLS or HTTP/2. Nothing was done.
     Rejected(String),
@@ -145,7 +145,7 @@ impl Client {
         Client::with_access(endpoints, &Access::default())
     }
 
-    /// The same, with TLS or a token.
+    /// As [`Client::new`], with TLS or a token.
     pub fn with_access<E: AsRef<str>>(
         endpoints: impl IntoIterator<Item = E>,
         access: &Access,
@@ -274,7 +274,7 @@ impl Client {
             }
             Err(status) => match self.failed(endpoint, &status, Repeat::Never, deadline).await {
                 Attempt::Final(_) => Ok(None),
-                // The question changes nothing, whether or not it has arrived.
+                // The call is read-only, so it does not matter whether it arrived.
                 Attempt::Unknown(why) => Err(Attempt::NotSent(why)),
                 attempt => Err(attempt),
             },
@@ -292,7 +292,7 @@ impl Client {
         let deadline = deadline.min(Instant::now() + self.access.open_timeout());
         let diagnosis = diagnosis::diagnose(&self.access, endpoint.address.as_str());
         match (tokio::time::timeout_at(deadline.into(), diagnosis).await.ok().flatten(), attempt) {
-            // The connection of the call may have been older than what is wrong now.
+            // The call may have used a connection that predates the misconfiguration.
             (Some(why), Attempt::Unknown(_)) if !matches!(repeat, Repeat::Never | Repeat::Read) => {
                 Attempt::Unknown(why)
             }
@@ -409,17 +409,17 @@ calls! {
     list_egresses(ListEgressesRequest) -> ListEgressesResponse, ledger, Read;
     /// Lists Nodes.
     list_nodes(ListNodesRequest) -> ListNodesResponse, ledger, Read;
-    /// Lists the interfaces of Pods that have addresses.
+    /// Lists the Pod interfaces that have IPs.
     list_attachments(ListAttachmentsRequest) -> ListAttachmentsResponse, ledger, Read;
     /// Returns the current settings.
     get_settings(GetSettingsRequest) -> GetSettingsResponse, ledger, Read;
     /// Explains everything that has a name or an address.
     explain(ExplainRequest) -> ExplainResponse, ledger, Read;
-    /// Who held an address, and where an Egress address was.
+    /// Returns the past holders of an IP, and the past Nodes of an egress IP.
     history(HistoryRequest) -> HistoryResponse, ledger, Read;
     /// The status of the first replica that answers. To ask a certain replica, create a client with only its endpoint.
     status(StatusRequest) -> StatusResponse, cluster, Never;
-    /// The members.
+    /// Lists the members.
     member_list(MemberListRequest) -> MemberListResponse, cluster, Read;
     /// Adds an empty replica as a learner.
     member_add(MemberAddRequest) -> MemberListResponse, cluster, Write;
@@ -449,7 +449,7 @@ calls! {
     leave(LeaveRequest) -> LeaveResponse, agent, Idempotent;
     /// Lists the Node problems that agents report.
     list_problems(ListProblemsRequest) -> ListProblemsResponse, agent, Read;
-    /// Returns the agents' sessions, and the Node that currently hosts each Egress IP.
+    /// Returns the agents' sessions, and the Node that currently hosts each egress IP.
     describe(DescribeRequest) -> DescribeResponse, gateway, Read;
     /// Explains which source IP a Pod's outbound traffic gets, and why.
     explain_pod(ExplainPodRequest) -> ExplainPodResponse, gateway, Read;
@@ -494,7 +494,7 @@ fn attempt(status: &Status) -> Attempt {
         _ if failed_handshake(status) => Attempt::Rejected(why),
         _ if is_absent(status) => Attempt::Absent(why),
         _ if never_sent(status) => Attempt::NotSent(why),
-        // tonic's words for a response of an HTTP server that knows no gRPC.
+        // tonic's message for a response from an HTTP server without gRPC.
         (None, Code::Unimplemented) if why.contains("HTTP status code 404") => Attempt::Rejected(NOT_GRPC.to_owned()),
         // A replica or a proxy answers these before it looks at the call, so nothing was done.
         (None, code @ (Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated)) => {

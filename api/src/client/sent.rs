@@ -7,7 +7,7 @@ use tokio::time::error::Elapsed;
 use tonic::Status;
 
 /// Whether it is certain that the server has not acted on the call, and never will. Either there was no connection, or
-/// the connection closed before the call was written to it, or the server has turned the call away unread.
+/// the connection closed before the call was written to it, or the server has rejected the call unread.
 ///
 /// In the second case hyper 1.12 reports an error that is "canceled", because it still has the whole request
 /// (`client::dispatch::Envelope::drop`, `client::conn::http2::SendRequest`).
@@ -41,7 +41,7 @@ fn is_turned_away(error: &hyper::Error) -> bool {
     })
 }
 
-/// Whether an attempt to connect has failed. One that took too long is none of these: the server may be busy.
+/// A connect timeout does not count: the server may be busy.
 pub(super) fn is_absent(status: &Status) -> bool {
     causes(status).any(<dyn Error>::is::<tonic::ConnectError>)
 }
@@ -52,7 +52,7 @@ pub(super) fn failed_handshake(status: &Status) -> bool {
     is_absent(status) && causes(status).any(|cause| cause.downcast_ref().is_some_and(is_tls))
 }
 
-/// Whether an open connection has failed, and not merely taken too long.
+/// Whether an open connection has failed. A timeout does not count.
 pub(super) fn broke(status: &Status) -> bool {
     let is_late = |cause: &(dyn Error + 'static)| {
         cause.is::<tonic::TimeoutExpired>()
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_never_put_on_the_connection_was_not_sent() {
+    async fn a_call_that_was_never_written_counts_as_not_sent() {
         let status = call_on_one_that_ends(None).await;
         assert!(never_sent(&status), "{status:?}");
         let status = call_on_one_that_ends(Some(Vec::new())).await;
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_written_call_counts_as_not_sent_only_if_the_server_turns_it_away() {
+    async fn a_written_call_counts_as_not_sent_only_after_goaway_or_refused_stream() {
         let go_away = |last_stream, code| frame(GOAWAY, 0, &[last_stream, code]);
         let graceful = |last_stream| [go_away(u32::MAX >> 1, 0), go_away(last_stream, 0)].concat();
         for (frames, unread, why) in [
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_nobody_listens_nothing_was_sent() {
+    async fn a_refused_connection_counts_as_not_sent() {
         let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = closed.local_addr().expect("it is bound");
         drop(closed);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_does_not_let_anybody_connect_gets_nothing() {
+    async fn a_connect_timeout_counts_as_not_sent() {
         let never = Connect::new(|_| Box::pin(std::future::pending()));
         let endpoint = tonic::transport::Endpoint::from_static("http://127.0.0.1:1");
         let channel = never.channel(&endpoint.connect_timeout(std::time::Duration::from_millis(1)));

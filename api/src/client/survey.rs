@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Attempt, Client, ClientError};
 
-/// How long the other endpoints are waited for once one has answered. A hanging endpoint costs this much.
+/// How long to wait for the other endpoints once one has responded. A hanging endpoint costs this much.
 const GRACE: Duration = Duration::from_secs(1);
 
 impl Client {
@@ -50,9 +50,9 @@ impl Client {
         Ok(self)
     }
 
-    /// The answers by the index of their endpoint. An endpoint that is silent has none.
+    /// The responses by endpoint index. An endpoint that did not respond is missing.
     async fn ask_all(&self) -> BTreeMap<usize, Result<Option<String>, Attempt>> {
-        // An only endpoint is called whatever it answers here, so it is not waited for.
+        // A sole endpoint is used whatever it answers here, so the wait for it is short.
         let patience = if self.endpoints.len() == 1 { GRACE.min(self.timeout) } else { self.timeout };
         let mut deadline = Instant::now() + patience;
         let ask = |(at, endpoint)| async move { (at, self.identify(endpoint, patience + GRACE).await) };

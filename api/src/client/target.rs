@@ -16,7 +16,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Target {
-    /// As it was given.
+    /// The endpoint as given.
     pub name: String,
     pub address: HostPort,
     /// Whether its last call got a response, even an error.

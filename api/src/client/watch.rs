@@ -70,7 +70,7 @@ async fn connect(client: &Client, request: &WatchRequest) -> Result<Streaming<Wa
     }
 }
 
-/// Ends once the endpoints answer only for another Raft cluster than the one that the client has found there.
+/// Returns once all responding endpoints belong to another Raft cluster than the one that the client first found.
 async fn await_restore(client: &Client) -> ClientError {
     let Some(own) = client.cluster.as_ref().and_then(|it| it.to_str().ok()) else { return pending().await };
     let unbound = Client { cluster: None, ..client.clone() };

@@ -128,7 +128,7 @@ fn refuse_handshake(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) 
     io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
-/// Who the other side is, if it has shown a certificate.
+/// The peer's identity, if it presented a certificate.
 fn identity(certificates: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> Result<Option<Identity>, ParseError> {
     certificates.and_then(|chain| chain.first()).map(Identity::parse_subject).transpose()
 }

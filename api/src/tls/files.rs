@@ -7,16 +7,16 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Where the certificates and the key of a process are.
+/// The paths of a process's CA bundle, certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CredentialFiles {
     /// The CA bundle. During a rotation it has both CAs.
     pub authorities: PathBuf,
-    /// The certificate and key of this process. A client that shows a token needs none.
+    /// The certificate and key of this process. A client that sends a token needs none.
     pub own: Option<KeyPairFiles>,
 }
 
-/// Where a certificate and its private key are.
+/// The paths of a certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPairFiles {
     /// The certificate, followed by any intermediates.
@@ -28,37 +28,37 @@ pub struct KeyPairFiles {
 /// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
-    /// A file cannot be read, or has something else than it should.
+    /// A file cannot be read, or has the wrong contents.
     #[error("{}: {why}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
-    /// The files do not belong together, or have a form that is not supported.
+    /// The certificate and the key do not match, or have an unsupported format.
     #[error("{}: {why}", path.display())]
     Unusable {
         /// The file of the certificate, or of the authorities if there is none.
         path: PathBuf,
-        /// What is wrong.
+        /// The error from rustls.
         why: rustls::Error,
     },
 }
 
 /// A text in PEM form.
 pub struct PemText {
-    /// Where it is from, for errors.
+    /// Its source, for error messages.
     pub path: PathBuf,
     /// The text.
     pub text: Vec<u8>,
 }
 
-/// What the texts have.
+/// The parsed CA bundle, certificate and key.
 pub(super) struct Pem {
-    /// Where the certificate of this process is from, or that of the authorities if there is none.
+    /// The path of this process's certificate, or of the CA bundle if there is none.
     pub(super) path: PathBuf,
-    /// The whole contents, by which a change is noticed.
+    /// The raw contents, for detecting a change.
     contents: Vec<Vec<u8>>,
     pub(super) authorities: RootCertStore,
     pub(super) own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
@@ -127,7 +127,6 @@ fn certificates(PemText { path, text }: &PemText) -> Result<Vec<CertificateDer<'
     if read.is_empty() { Err(broken(path, "no certificate in PEM form".to_owned())) } else { Ok(read) }
 }
 
-/// When each certificate expires.
 fn expiry(path: &Path, certificates: &[CertificateDer<'_>]) -> Result<Vec<SystemTime>, CredentialError> {
     let expiry = |certificate: &CertificateDer<'_>| {
         let parsed = x509_parser::parse_x509_certificate(certificate);

@@ -16,7 +16,7 @@ use super::server_name::server_name;
 /// Why others will reject a replica's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateFault {
-    /// It is not for both ends of a connection.
+    /// It is not valid for both server and client authentication.
     #[error("a replica's certificate needs the extended key usages serverAuth and clientAuth")]
     Usage,
     /// It does not identify a replica.

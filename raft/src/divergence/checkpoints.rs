@@ -5,21 +5,20 @@ use std::collections::{BTreeMap, VecDeque};
 use holdfast_statemachine::store::KindDigests;
 use parking_lot::Mutex;
 
-/// The digest is kept at every entry whose index is a multiple of this. Replicas that apply entries all the time are
-/// seldom at the same one, so they are compared at these.
+/// A checkpoint is kept at every index that is a multiple of this. Busy replicas are seldom at the same index, so they
+/// are compared at these.
 const EVERY: u64 = 64;
-/// The newest so many digests are kept. A replica that is further behind is compared later.
+/// The number of periodic checkpoints kept. A replica that lags further is compared later.
 const KEPT: usize = 64;
 
-/// The digests of a replica's ledger at some entries.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// Those at every 64th entry, oldest first.
+    /// The periodic checkpoints, oldest first.
     regular: VecDeque<Checkpoint>,
-    /// The one at the newest entry. An idle cluster is compared at it.
+    /// The checkpoint of the newest entry, at which an idle cluster is compared.
     newest: Option<Checkpoint>,
 }
 
@@ -32,7 +31,7 @@ struct Checkpoint {
 }
 
 impl Checkpoints {
-    /// An entry was applied, and the ledger has this digest with these parts.
+    /// Records the ledger's digest and its per-kind parts after an entry was applied.
     pub(crate) fn applied(&self, index: u64, digest: u128, kinds: KindDigests) {
         let checkpoint = Checkpoint { index, digest, kinds };
         let mut kept = self.0.lock();
@@ -45,12 +44,10 @@ impl Checkpoints {
         kept.newest = Some(checkpoint);
     }
 
-    /// All digests, by index.
     pub(crate) fn all(&self) -> BTreeMap<u64, u128> {
         self.0.lock().iter().map(|checkpoint| (checkpoint.index, checkpoint.digest)).collect()
     }
 
-    /// The digest at an entry, and its parts.
     pub(super) fn at(&self, index: u64) -> Option<(u128, KindDigests)> {
         let kept = self.0.lock();
         let found = kept.iter().find(|checkpoint| checkpoint.index == index)?;

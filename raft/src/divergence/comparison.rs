@@ -24,14 +24,14 @@ use crate::telemetry::Telemetry;
 use crate::time::deadline::millis_until;
 use crate::types::NodeId;
 
-/// How long a replica with another digest may go on, so that the rows that differ can be named.
+/// How long a diverged replica may keep running, so that the differing rows can be identified.
 const NAMING: Duration = Duration::from_secs(10);
 
-/// Compares ledgers: the members' as leader, and this replica's own with the digest that a leader sends.
+/// Compares the members' ledgers on the leader, and the local ledger with the digest that a leader sends.
 pub(crate) struct Comparison {
     pub(crate) checkpoints: Arc<Checkpoints>,
     pub(crate) rows: RowSurvey,
-    /// The members that are known to differ, and how their rows do if that is known.
+    /// The members known to have diverged, each with a description of the differing rows if there is one.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, Option<String>>>,
     pub(crate) members: Members,
     pub(crate) peers: Peers,
@@ -41,13 +41,13 @@ pub(crate) struct Comparison {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) data_dir: PathBuf,
-    /// How long a replica that differs may take to answer.
+    /// The timeout for a divergence notification.
     pub(crate) timeout: Duration,
 }
 
 impl Comparison {
     /// Compares the digests of all voters, and notifies each one that differs from the majority. A voter that did not
-    /// answer has no digests. There are no voters if this replica does not lead.
+    /// answer has no digests. `voters` is empty on a follower.
     pub(crate) async fn compare(&self, voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) {
         self.rows.marks.expire();
         if voters.is_empty() {
@@ -55,14 +55,14 @@ impl Comparison {
             self.telemetry.metrics.rows_disputed.set(0);
             self.telemetry.metrics.comparisons_failed.set(0);
         }
-        // A leader that differs stops only now, so that whoever asked for the comparison could be answered.
+        // A diverged leader stops only now, so that the caller of the comparison gets its response first.
         if let Some(what) = self.difference(self.node) {
             return self.stop(what);
         }
         let Some((index, digest, differing)) = differing(voters) else { return };
         // The newest digest is kept only until the next entry. Later rounds compare others.
         let Some((own, kinds)) = self.checkpoints.at(index) else { return };
-        // This replica knows the parts of the majority's digest if it belongs to the majority itself.
+        // This replica knows the parts of the majority's digest only if it belongs to the majority.
         let kinds = if own == digest { kinds } else { KindDigests::default() };
         if differing.iter().any(|node| !self.has_diverged(*node)) {
             self.compare_rows_within(NAMING).await;
@@ -117,7 +117,7 @@ impl Comparison {
         Ok(compared)
     }
 
-    /// Has the leader compare the rows, whichever replica it is.
+    /// Runs the row comparison locally on the leader, or forwards it there.
     pub(crate) async fn ask_leader(&self, deadline: Instant) -> Result<pb::CompareResponse, CompareError> {
         let Some((node, leader)) = self.members.other_leader() else { return self.compare_rows(deadline).await };
         let mut client = self.peers.messages(&leader.address)?;
@@ -126,7 +126,7 @@ impl Comparison {
         Ok(before(deadline, answer).await?.into_inner())
     }
 
-    /// Checks the invariants of this replica's ledger from time to time, and compares all rows if it leads.
+    /// Periodically checks the local ledger's invariants and, on the leader, compares all members' rows.
     pub(crate) async fn run(self: Arc<Self>, store: Arc<Store>, every: Duration) {
         loop {
             tokio::time::sleep(every.mul_f64(rand::random_range(0.75..1.25))).await;
@@ -136,7 +136,7 @@ impl Comparison {
             let store = store.clone();
             let checked = tokio::task::spawn_blocking(move || store.check()).await;
             self.telemetry.metrics.ledger_broken.set(i64::from(!matches!(checked, Ok(Ok(_)))));
-            // This stops no replica, because a mistake in the rules would stop them all.
+            // This stops no replica, because a bug in the state machine would stop them all.
             if let Ok(Err(error)) = checked {
                 tracing::error!(%error, "the ledger failed its consistency check: run `holdfast check`");
             }
@@ -148,8 +148,8 @@ impl Comparison {
         self.diverged.lock().contains_key(&node)
     }
 
-    /// Notifies the other members of one that is newly found to differ. That one stops and cannot report it, and it may
-    /// be this leader.
+    /// Notifies the other members of a newly diverged one. That member stops and cannot report it, and it may be this
+    /// leader.
     async fn announce(&self, differing: NodeId, rows: &str) {
         if self.has_diverged(differing) {
             return;
@@ -168,7 +168,7 @@ impl Comparison {
         drop(tokio::time::timeout(self.timeout, join_all(told)).await);
     }
 
-    /// Notes that the leader has found another member to differ. `rows` says how, or is empty.
+    /// Records that the leader has found another member to have diverged. `rows` describes the difference, or is empty.
     pub(crate) fn note_diverged(&self, node: NodeId, rows: String) {
         self.diverged.lock().entry(node).or_insert((!rows.is_empty()).then_some(rows));
     }
@@ -188,7 +188,7 @@ impl Comparison {
         self.stop(what);
     }
 
-    /// This replica differs from the majority. It stops and does not start again.
+    /// Stops this replica, and writes the marker that prevents a restart.
     pub(crate) fn stop(&self, what: String) {
         if let Err(error) = Marker::Diverged.write(&self.data_dir, &what) {
             tracing::error!(%error, "cannot write the `diverged` marker; nothing prevents a restart");
@@ -240,7 +240,6 @@ fn differing(voters: &BTreeMap<NodeId, BTreeMap<u64, u128>>) -> Option<(u64, u12
     Some((index, digest, differing.map(|(node, _)| *node).collect()))
 }
 
-/// Refuses the data directory of a replica whose ledger differs from its cluster's.
 pub(crate) fn refuse_diverged(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Diverged.read(data_dir)? {
         Some(what) => Err(Error::Diverged { path: data_dir.to_owned(), what, name: name.to_owned() }),

@@ -9,12 +9,12 @@ use crate::error::Error;
 use crate::lifecycle::Lifecycle;
 use crate::storage::disk::DataDisk;
 
-/// Checks the files of the ledger's store from time to time. A replica whose files have lost a row stops. When it starts
-/// again it rebuilds the store from its snapshot and its log.
+/// Periodically checks the files of the ledger's store. A replica whose files have lost a row stops. On restart it
+/// rebuilds the store from its snapshot and its log.
 pub(crate) struct FileCheck {
     pub(crate) store: Arc<Store>,
     pub(crate) disk: DataDisk,
-    /// So many bytes stay free beside the copy that a check makes.
+    /// The bytes that must stay free after a check has made its copy.
     pub(crate) disk_watermark: u64,
     pub(crate) lifecycle: Lifecycle,
     /// The mean time between two checks.
@@ -24,7 +24,7 @@ pub(crate) struct FileCheck {
 impl FileCheck {
     pub(crate) async fn run(self) {
         loop {
-            // The disks of replicas that started together are not busy with this at the same time.
+            // Jitter keeps replicas that started together from loading their disks at the same time.
             tokio::time::sleep(self.every.mul_f64(rand::random_range(0.75..1.25))).await;
             if !self.has_room() {
                 tracing::warn!("skipping the ledger file check: not enough disk space for a copy");

@@ -8,14 +8,13 @@ use parking_lot::Mutex;
 
 use super::error::CompareError;
 
-/// How long the rows of a mark can be asked for. They take memory until then.
+/// How long the rows of a mark stay available, and in memory.
 pub(super) const KEPT: Duration = Duration::from_mins(1);
 
 type Rows = Result<Arc<RowDigests>, Arc<StoreError>>;
-/// Rows are read when they are first asked for, so a mark that is applied again after a restart costs nothing.
+/// Rows are read on first request, so a mark that is applied again after a restart costs nothing.
 type LazyRows = LazyLock<Rows, Box<dyn FnOnce() -> Rows + Send>>;
 
-/// The rows of this replica at the latest mark in the log.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     latest: Mutex<Option<Mark>>,
@@ -31,27 +30,26 @@ struct Mark {
 }
 
 impl Marks {
-    /// A mark was applied, and this scan began there.
+    /// Records an applied mark, with a scan of the ledger as of that entry.
     pub(crate) fn applied(&self, index: u64, scan: SnapshotScan) {
         let read = move || RowDigests::read(scan).map(Arc::new).map_err(Arc::new);
         *self.latest.lock() =
             Some(Mark { index, applied: Instant::now(), rows: Arc::new(LazyRows::new(Box::new(read))) });
     }
 
-    /// The rows at a mark that is applied.
+    /// The rows at an applied mark.
     pub(super) async fn rows(&self, index: u64) -> Result<Arc<RowDigests>, CompareError> {
         let turn = self.reading.clone().lock_owned().await;
         let rows = self.latest.lock().as_ref().filter(|mark| mark.index == index).map(|mark| mark.rows.clone());
         let rows = rows.ok_or(CompareError::MarkExpired { index })?;
         let read = tokio::task::spawn_blocking(move || {
-            // The scan goes on when its caller gives up.
+            // The scan continues if its caller is cancelled.
             let _turn = turn;
             LazyRows::force(&rows).clone()
         });
         read.await?.map_err(CompareError::Store)
     }
 
-    /// Forgets a mark that is too old.
     pub(super) fn expire(&self) {
         self.latest.lock().take_if(|mark| mark.applied.elapsed() > KEPT);
     }

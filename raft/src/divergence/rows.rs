@@ -22,10 +22,10 @@ use crate::storage::disk::Watermark;
 use crate::time::deadline::millis_until;
 use crate::types::{NodeId, Proposal, Raft};
 
-/// The rows of one answer. They fit into a message even with the longest keys.
+/// The rows in one response. They fit into a message even with the longest keys.
 const PAGE_ROWS: usize = 2_048;
 
-/// Compares the rows of all members as leader, and lists this replica's own.
+/// Compares the rows of all members on the leader, and serves this replica's own.
 pub(crate) struct RowSurvey {
     pub(crate) node: NodeId,
     pub(crate) raft: Raft,
@@ -46,7 +46,7 @@ impl RowSurvey {
         let _turn = turn.map_err(|_| CompareError::InProgress)?;
         let index = before(deadline, self.mark()).await?;
         let members = self.members.all();
-        // A member that is silent leaves time for the rows of those that differ.
+        // An unreachable member must leave time to fetch the rows of diverged ones.
         let halfway = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
         let asked: Vec<_> = members.iter().map(|(node, ..)| self.ask(*node, index, None, halfway)).collect();
         let answers = join_all(asked).await;
@@ -74,7 +74,7 @@ impl RowSurvey {
         Ok(pb::CompareResponse { index, members: compared, has_majority: majority.is_some() })
     }
 
-    /// This replica's answer about its rows at a mark, once it has applied that.
+    /// Waits until the mark is applied, and returns the local digest with the page of rows that follows `after`.
     pub(crate) async fn list(
         &self,
         index: u64,
@@ -144,7 +144,7 @@ impl RowSurvey {
         let request = pb::RowsRequest { route, index, timeout_ms: millis_until(deadline), after };
         let answer = async {
             let answer = match client.rows(request.clone()).await {
-                // The connection may be one that a restart of the member broke. The next call connects again.
+                // A restart of the member may have broken the connection. The next call reconnects.
                 Err(_) => client.rows(request).await,
                 answer => answer,
             };
@@ -154,7 +154,7 @@ impl RowSurvey {
     }
 }
 
-/// Gives work up at a deadline. The work is boxed, because the futures of gRPC calls are large.
+/// Cancels `work` at the deadline. It is boxed, because the futures of gRPC calls are large.
 pub(super) fn before<T>(
     deadline: Instant,
     work: impl Future<Output = Result<T, CompareError>>,
@@ -163,7 +163,7 @@ pub(super) fn before<T>(
     async move { timed.await.map_err(|_| CompareError::TimedOut)? }
 }
 
-/// Names the first row that differs. The clock counts changes and so differs with most rows, which says little.
+/// Names the first differing row. The clock row is skipped if possible: it counts changes, so it nearly always differs.
 fn describe(keys: &BTreeSet<Key>) -> String {
     let Some(first) = keys.iter().find(|key| **key != Key::Clock(())).or(keys.first()) else {
         return "a stored key is not a valid row key".to_owned();

@@ -6,11 +6,10 @@ use parking_lot::Mutex;
 
 use crate::time::deadline::millis;
 
-/// What a follower knows of its leader.
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
-    /// The clock of this process: where it began, and when. It begins at a random number, so that what a leader heard
-    /// from a previous process names no time of this one.
+    /// The process clock's initial value and start time. The value is random, so that a reading which a leader received
+    /// from a previous process maps to no time in this one.
     clock: (u64, Instant),
     known: Mutex<Known>,
 }
@@ -23,19 +22,19 @@ impl Default for LeaderContact {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// When this replica last answered a leader as its follower.
+    /// When this replica last acknowledged a leader's append.
     followed: Option<Instant>,
     leader_time: Option<LeaderTime>,
-    /// The latest time for which it is known that all that was acknowledged by then is applied here.
+    /// Every write that was acknowledged before this time is known to be applied locally.
     up_to_date: Option<Instant>,
-    /// An entry that is not applied here yet. Once it is, so is all that was acknowledged by this time.
+    /// An index that is not applied locally yet, and the value that `fresh_as_of` gets once it is.
     missing: Option<(u64, Instant)>,
 }
 
-/// What a leader's clock showed when it sent an append, and when that append was received here.
+/// A sample of the leader's clock: its reading when an append was sent, and the local time of receipt.
 ///
-/// The append was sent before it was received. So a time that is computed from both is never ahead of the leader's
-/// clock, as long as both clocks run equally fast.
+/// Sending precedes receipt, so an estimate from this sample is never ahead of the leader's clock, as long as both
+/// clocks run at the same rate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderTime {
     /// The leader's term.
@@ -46,17 +45,16 @@ pub(crate) struct LeaderTime {
     pub(crate) received: Instant,
 }
 
-/// For so long a time that was received is preferred to later ones that were longer on their way. No longer, because
-/// clocks do not run equally fast.
+/// How long a clock sample is preferred to later ones with a higher latency. This is bounded because clocks drift.
 const PREFERRED: Duration = Duration::from_secs(2);
 
 impl LeaderTime {
-    /// What the leader's clock will show at `deadline`, or a little less.
+    /// A lower bound for the leader's clock at `deadline`.
     pub(crate) fn at(&self, deadline: Instant) -> u64 {
         self.millis.saturating_add(millis(deadline.saturating_duration_since(self.received)))
     }
 
-    /// Whether this is of a later term, or closer to the leader's clock, or the known one is old.
+    /// A sample is better if its term is later, its latency is lower, or the known one has expired.
     fn replaces(&self, known: &LeaderTime) -> bool {
         let is_better = self.millis >= known.at(self.received) || self.received >= known.received + PREFERRED;
         self.term > known.term || (self.term == known.term && is_better)
@@ -64,17 +62,15 @@ impl LeaderTime {
 }
 
 impl LeaderContact {
-    /// This replica answered a leader as its follower.
     pub(crate) fn follow(&self, now: Instant) {
         self.known.lock().followed = Some(now);
     }
 
-    /// When this replica last answered a leader as its follower.
     pub(crate) fn last_followed(&self) -> Option<Instant> {
         self.known.lock().followed
     }
 
-    /// Notes what the clock of the leader that this replica follows showed.
+    /// Records a sample of the leader's clock, unless a better one is known.
     pub(crate) fn set_leader_time(&self, leader_time: LeaderTime) {
         let mut known = self.known.lock();
         if known.leader_time.is_none_or(|known| leader_time.replaces(&known)) {
@@ -82,35 +78,34 @@ impl LeaderContact {
         }
     }
 
-    /// The clock of the leader that this replica follows.
     pub(crate) fn leader_time(&self) -> Option<LeaderTime> {
         self.known.lock().leader_time
     }
 
-    /// What the clock of this process shows, in milliseconds. Every answer to a leader carries it, and the leader repeats
-    /// the newest that it had. Otherwise a follower could not know how long an append was on its way.
+    /// The process clock, in milliseconds. Every append response includes it, and the leader echoes the newest reading.
+    /// Otherwise a follower could not bound how long an append was in flight.
     pub(crate) fn clock(&self, now: Instant) -> u64 {
         let (first, began) = self.clock;
         first + millis(now.saturating_duration_since(began))
     }
 
-    /// When the clock of this process showed this; `None` if it never did.
+    /// Converts a reading of the process clock to an instant; `None` if this process cannot have produced it.
     fn time_of(&self, clock: u64) -> Option<Instant> {
         let (first, began) = self.clock;
         let time = began.checked_add(Duration::from_millis(clock.checked_sub(first)?))?;
         (time <= Instant::now()).then_some(time)
     }
 
-    /// The leader had applied this entry, and with it all that was acknowledged, later than the clock here showed
-    /// `answered`. `applied` is the last entry applied here.
+    /// Records that the leader had applied `index`, and so every acknowledged write, after the process clock read
+    /// `answered`. `applied` is the last index applied locally.
     pub(crate) fn set_leader_applied(&self, index: u64, answered: u64, applied: Option<u64>) {
         if let Some(since) = self.time_of(answered) {
             self.known.lock().set_leader_applied(index, since, applied);
         }
     }
 
-    /// How old a read here may be: all that was acknowledged before that is applied. `None` if nothing is known since the
-    /// start.
+    /// The staleness bound of a local read: every write acknowledged earlier than this is applied. `None` if nothing is
+    /// known since startup.
     pub(crate) fn staleness(&self, applied: Option<u64>, now: Instant) -> Option<Duration> {
         let mut known = self.known.lock();
         known.set_applied(applied);
@@ -122,7 +117,7 @@ impl Known {
     fn set_leader_applied(&mut self, index: u64, since: Instant, applied: Option<u64>) {
         self.set_applied(applied);
         if Some(index) <= applied {
-            // An append that was long on its way takes nothing back.
+            // A delayed append must not move this back.
             self.up_to_date = self.up_to_date.max(Some(since));
         } else if self.missing.is_none() {
             self.missing = Some((index, since));
@@ -144,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_that_was_shortest_on_its_way_is_preferred_for_a_while() {
+    fn the_lowest_latency_clock_sample_is_preferred_until_it_expires() {
         let (contact, start) = (LeaderContact::default(), Instant::now());
         let at = |millis| start + Duration::from_millis(millis);
         let received = |term, millis, received| {

@@ -12,19 +12,19 @@ use crate::storage::applied::Applied;
 use crate::time::leader_lease::LeaderLease;
 use crate::types::Raft;
 
-/// Whether this replica leads.
+/// Tracks whether this replica is the leader.
 ///
-/// It leads a term from when it has applied an entry of that term, so that its ledger has all that was committed
-/// before. It leads for as long as it holds the lease, whatever openraft says. It leads again in the same term if it
-/// gets the lease back before another replica is elected.
+/// It leads a term once it has applied an entry of that term, so that its ledger has everything committed before. It
+/// leads only while it holds the lease, whatever openraft reports. It resumes in the same term if it regains the lease
+/// before another replica is elected.
 pub(crate) struct Leadership {
     raft: Raft,
     lease: Arc<LeaderLease>,
     /// How long a renewed lease lasts: the minimum election timeout.
     lease_time: Duration,
-    /// How long a leader is heard without a quorum before it makes way.
+    /// How long a leader without a quorum may keep reaching followers before it pauses its heartbeats.
     patience: Duration,
-    /// The term in which this replica leads. This is sent to those who wait for a change.
+    /// Publishes the term in which this replica leads.
     term: watch::Sender<Option<u64>>,
     transferring: AtomicBool,
 }
@@ -39,19 +39,19 @@ impl Leadership {
         Leadership { raft, lease, lease_time, patience, term, transferring: AtomicBool::new(false) }
     }
 
-    /// The term in which this replica leads. Unlike [`subscribe`](Leadership::subscribe), this ends with the lease even
-    /// before [`watch`](Leadership::watch) has noticed.
+    /// The term in which this replica leads. Unlike [`Leadership::subscribe`], this ends with the lease even before
+    /// [`Leadership::watch`] has noticed.
     pub(crate) fn term(&self) -> Option<u64> {
         let term = (*self.term.borrow())?;
         self.lease_end(term).is_some_and(|end| Instant::now() < end).then_some(term)
     }
 
-    /// The term in which this replica leads, whenever it changes.
+    /// Watches the term in which this replica leads.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<u64>> {
         self.term.subscribe()
     }
 
-    /// Until when no other replica can have been elected, if this one was elected in `term`.
+    /// The time before which no other replica can be elected, if this one was elected in `term`.
     pub(crate) fn lease_end(&self, term: u64) -> Option<Instant> {
         Some(self.lease_renewed(term)? + self.lease_time)
     }
@@ -69,20 +69,20 @@ impl Leadership {
         self.lease.give_up(term);
     }
 
-    /// Whether leadership is being transferred. A leader takes neither proposals nor reads meanwhile.
+    /// A leader accepts neither proposals nor reads during a transfer.
     pub(crate) fn is_transferring(&self) -> bool {
         self.transferring.load(Ordering::Acquire)
     }
 
-    /// Begins to transfer leadership; `None` if that was begun before.
+    /// Returns `None` if a transfer is already in progress.
     pub(crate) fn begin_transfer(&self) -> Option<Transferring<'_>> {
         let is_first = !self.transferring.swap(true, Ordering::AcqRel);
-        // Not `then_some`, which would make the value in any case, and end the other transfer by dropping it.
+        // Not `then_some`, which would always build the guard, and end the other transfer by dropping it.
         is_first.then(|| Transferring(self))
     }
 
-    /// Keeps [`term`](Leadership::term) up to date, and reports it as a failure if openraft stops for good. This wakes
-    /// when the leader changes and when the lease may have run out, but not at every entry.
+    /// Keeps [`Leadership::term`] up to date, and reports a fatal error if openraft stops. This wakes when the leader
+    /// changes and when the lease may have expired, but not at every entry.
     pub(crate) async fn watch(
         self: Arc<Self>,
         mut applied: watch::Receiver<Applied>,
@@ -90,7 +90,7 @@ impl Leadership {
         lifecycle: Lifecycle,
     ) {
         let mut server = self.raft.server_metrics();
-        // Since when this replica was elected, has no lease, and is heard all the same.
+        // The start of the period in which this replica is elected, has no lease, and still reaches some follower.
         let mut in_the_way: Option<Instant> = None;
         loop {
             // openraft's leader id is the term and the replica.
@@ -118,7 +118,7 @@ impl Leadership {
                 self.lease.fall_silent(term, now + self.patience * 2);
                 in_the_way = None;
             }
-            // The lease may be renewed until it ends. Without it, an answer may bring it back at any time.
+            // The lease may be renewed until it ends. After that, an acknowledgement may restore it at any time.
             let look_again = match leads {
                 Some(_) => lease_end,
                 None => elected.map(|_| now + heartbeat),
@@ -153,7 +153,6 @@ impl Leadership {
     }
 }
 
-/// Sleeps until this time, or for ever if there is none.
 async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time.into()).await,
@@ -161,13 +160,13 @@ async fn sleep_until(time: Option<Instant>) {
     }
 }
 
-/// A transfer of leadership in progress. It ends when this is dropped, which also happens if the caller gives up.
+/// A leadership transfer in progress. It ends when this is dropped, even if the caller is cancelled.
 pub(crate) struct Transferring<'a>(&'a Leadership);
 
 impl Transferring<'_> {
-    /// Stops leading this term, and sends no more appends, so that the voters' promises run out.
+    /// Steps down in this term and pauses appends, so that the voters' leader leases expire.
     ///
-    /// The lease does not come back if the transfer fails, because the successor may yet get the request to stand.
+    /// The lease is not restored if the transfer fails, because the successor may still receive the `Elect` request.
     pub(crate) fn resign(&self, term: u64) {
         self.0.give_up_lease(term);
         self.0.lease.fall_silent(term, Instant::now() + self.0.patience * 2);

@@ -26,14 +26,14 @@ use crate::types::{LogId, Member, NodeId, Raft};
 pub(crate) const JUST_STARTED: &str =
     "the replica has just started, and does not vote until an earlier leader's lease has expired";
 
-/// Decides when this replica stands for election, and for whom it would vote.
+/// Decides when this replica starts an election, and which candidates it would vote for.
 pub(crate) struct PreVote {
     pub(crate) node: NodeId,
     pub(crate) raft: Raft,
     pub(crate) members: Members,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) contact: Arc<LeaderContact>,
-    /// Held by the append that openraft is working on.
+    /// Held while openraft handles an append.
     pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
     /// When this replica last voted for another. Held while openraft decides on a vote.
     pub(crate) voted: tokio::sync::Mutex<Option<Instant>>,
@@ -46,11 +46,11 @@ pub(crate) struct PreVote {
 }
 
 impl PreVote {
-    /// Stands for election whenever this replica has heard of no leader for a random time between the minimum and the
-    /// maximum election timeout, and a quorum would vote for it.
+    /// Starts an election whenever no leader has been in contact for a random time between the minimum and the maximum
+    /// election timeout, and a quorum grants the pre-vote.
     pub(crate) async fn stand_when_due(self: Arc<Self>) {
         let mut server = self.raft.server_metrics();
-        // Since when this replica has heard of no leader, and how long it waits for one.
+        // The start of the current period without leader contact, and its timeout.
         let mut silent_since = Instant::now();
         let mut timeout = self.timings.election_min;
         let mut not_before = silent_since;
@@ -75,8 +75,8 @@ impl PreVote {
             }
             let is_only_voter = voter_sets.iter().all(|voters| voters.len() == 1);
             if let Some(heard) = self.contact.last_followed().filter(|heard| *heard > silent_since) {
-                // A replica to which leadership is transferred is asked to start an election after the minimum at the
-                // latest. The heartbeat more lets it come first.
+                // The target of a leadership transfer is asked to start an election within the minimum timeout. The
+                // extra heartbeat lets it go first.
                 let least = self.timings.election_min + self.timings.heartbeat;
                 let followers = voter_sets.iter().flatten().copied().filter(|voter| *voter != leader).collect();
                 let (least, most) = own_window(self.node, &followers, least, self.timings.election_max);
@@ -90,8 +90,8 @@ impl PreVote {
                 } else {
                     self.stands(&voter_sets).await
                 };
-                // An election that is not won has collided with another replica's, so the next one waits longer. Asking
-                // again disturbs nobody.
+                // A lost election has collided with another replica's, so the next attempt waits longer. Repeating a
+                // pre-vote disrupts nothing.
                 let pause = if stands { self.timings.election_min / 2 } else { self.timings.heartbeat / 2 };
                 not_before = Instant::now() + random_between(pause, pause * 2);
             }
@@ -103,15 +103,15 @@ impl PreVote {
         }
     }
 
-    /// Stands if a quorum of each set of voters would vote for this replica, and it has heard of no leader while it
-    /// asked. The answers may be late, and a leader that was elected meanwhile must not be deposed. Nor must one
-    /// for which this replica has just voted, and whose first append is still on its way.
+    /// Starts an election if a quorum of each voter set grants the pre-vote, and no leader made contact meanwhile.
+    /// Responses may be late, and a leader elected in between must not be deposed. Nor must a candidate for which this
+    /// replica has just voted, and whose first append is still in flight.
     async fn stands(&self, voter_sets: &[BTreeSet<NodeId>]) -> bool {
         let heard = self.contact.last_followed();
         if !self.has_pre_votes(voter_sets).await {
             return false;
         }
-        // This replica must not answer a leader or a candidate between the last look and the election.
+        // This replica must not respond to a leader or a candidate between the last check and the election.
         let _appending = self.appending.lock().await;
         let voted = self.voted.lock().await;
         let has_just_voted = voted.is_some_and(|at| at.elapsed() < self.timings.election_min / 2);
@@ -122,7 +122,6 @@ impl PreVote {
         stands
     }
 
-    /// Answers a candidate.
     pub(crate) async fn vote(&self, request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
         let mut voted = self.voted.lock().await;
         let response = self.raft.vote(request).await?;
@@ -133,7 +132,7 @@ impl PreVote {
     }
 
     async fn elect(&self) {
-        // This fails only after openraft has stopped, which `Leadership::watch` reports.
+        // This fails only after openraft has stopped, which `Leadership::track_term` reports.
         drop(self.raft.trigger().elect().await);
     }
 
@@ -174,7 +173,7 @@ impl PreVote {
         }
     }
 
-    /// Why this replica would not vote for one whose log ends with this entry; `None` if it would.
+    /// Why this replica would reject a candidate whose log ends with `last_log`; `None` if it would grant its vote.
     pub(crate) fn refusal(&self, last_log: Option<LogId>) -> Option<&'static str> {
         if self.leadership.term().is_some() {
             return Some("it is the leader and has a quorum");
@@ -189,19 +188,20 @@ impl PreVote {
         (last_log < self.raft.data_metrics().borrow().last_log).then_some("its log is more up to date")
     }
 
-    /// Whether this replica may have promised a leader, before it started, not to vote for another.
+    /// Whether a leader lease that this replica acknowledged before it restarted may still be valid.
     ///
-    /// openraft 0.9.25 keeps that promise while the vote for the leader is a committed one (`Engine::handle_vote_req`).
-    /// After a start it has forgotten the promise, because `LogStore::read_vote` returns no vote as committed. So this
-    /// replica refuses every vote until the promise must have run out. A replica that transfers leadership has
-    /// been elected since, so that leader's lease is over.
+    /// openraft 0.9.25 honours the lease while the vote for the leader is committed (`Engine::handle_vote_req`). After
+    /// a restart it does not, because `LogStore::read_vote` returns no vote as committed. So this replica rejects every
+    /// vote until the lease must have expired. A replica that transfers leadership has been elected since, so the
+    /// earlier lease is over.
     pub(crate) fn has_just_started(&self) -> bool {
         self.was_in_group && self.started.elapsed() < self.timings.election_max && !self.leadership.is_transferring()
     }
 }
 
-/// When a follower stands. The followers share the time between `least` and `most` in the order of their ids, and each
-/// uses the first quarter of its share. The rest is for its election, so that the next one need not stand.
+/// The range of a follower's election timeout. The followers divide the time between `least` and `most` in the order of
+/// their IDs, and each uses the first quarter of its share. The rest is for its election, so that the next one need not
+/// start another.
 fn own_window(node: NodeId, followers: &BTreeSet<NodeId>, least: Duration, most: Duration) -> (Duration, Duration) {
     let count = |nodes: usize| u32::try_from(nodes).expect("a group is small");
     let share = most.saturating_sub(least) / count(followers.len().max(1));
@@ -209,7 +209,7 @@ fn own_window(node: NodeId, followers: &BTreeSet<NodeId>, least: Duration, most:
     (begin, begin + share / 4)
 }
 
-/// A random time between these, so that two replicas rarely stand at the same moment.
+/// Jitter, so that two replicas rarely start an election at the same moment.
 fn random_between(least: Duration, most: Duration) -> Duration {
     least + most.saturating_sub(least).mul_f64(rand::random())
 }
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_followers_stand_at_the_same_time() {
+    fn election_windows_of_followers_do_not_overlap() {
         let ms = Duration::from_millis;
         let window = |node| own_window(node, &BTreeSet::from([3, 8]), ms(1_200), ms(1_400));
         assert_eq!([3, 8].map(window), [(ms(1_200), ms(1_225)), (ms(1_300), ms(1_325))]);

@@ -36,7 +36,7 @@ pub(super) fn check_log(dir: &Path) -> Result<(), Error> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))
 }
 
-/// Whether a file does not even have its first record.
+/// Whether a file lacks even a complete first record.
 fn has_no_record(path: &Path) -> Result<bool, Error> {
     let bytes = std::fs::read(path).map_err(Error::io("read", path))?;
     let mut rest = bytes.as_slice();
@@ -65,31 +65,30 @@ fn check_file(path: PathBuf, may_be_torn: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Takes one record off the front.
 pub(super) fn decode(bytes: &mut &[u8]) -> io::Result<()> {
     RaftLogRecord::<LogTypes>::decode(bytes).map(drop)
 }
 
-/// Cuts off what follows the last whole record. raft-log 0.4.6 would itself drop part of a record, or zeros, but it
-/// refuses zeros behind part of a record (`ChunkedWal::open`). It removes a file that is empty afterwards.
+/// Truncates the file after its last complete record. raft-log 0.4.6 would itself drop a partial record, or zeros, but
+/// it rejects zeros after a partial record (`ChunkedWal::open`). It removes a file that is left empty.
 fn cut(path: &Path, offset: u64) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     file.set_len(offset)?;
     file.sync_all()
 }
 
-/// Whether a crash can have left these bytes behind the last whole record.
+/// Whether a crash can have left these bytes after the last complete record.
 ///
-/// A crash leaves part of a record, and zeros where the file system had made room for bytes that were never written. It
-/// never leaves a whole record further behind, because records are written in order.
+/// A crash leaves a partial record, and zeros where the file system allocated space that was never written. It never
+/// leaves a complete record after those, because records are written in order.
 fn is_torn(tail: &[u8], error: &io::Error) -> bool {
     let zeros = tail.iter().rev().take_while(|byte| **byte == 0).count();
     let is_cut = error.kind() == io::ErrorKind::UnexpectedEof || ends_in_zeros(tail, zeros);
     zeros == tail.len() || (is_cut && !(1..tail.len()).any(|start| begins_record(&tail[start..])))
 }
 
-/// Whether the zeros at the end stand where a record's checksum, or the end of it, was not written. A record ends with
-/// its CRC-32, as a big-endian number of 8 bytes.
+/// Whether the trailing zeros replace all or the end of a record's checksum. A record ends with its CRC-32, as a
+/// big-endian number of 8 bytes.
 fn ends_in_zeros(tail: &[u8], zeros: usize) -> bool {
     let Some((record, checksum)) = tail.split_last_chunk::<8>() else { return false };
     let written = 8_usize.saturating_sub(zeros);

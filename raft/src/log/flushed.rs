@@ -16,13 +16,13 @@ use crate::types::TypeConfig;
 /// openraft counts an entry for the quorum, and sends a vote, once this callback runs. That is safe because raft-log
 /// 0.4.6 calls it after the sync of everything that was written before (`FlushWorker::run_inner` in chunked-wal 0.2.3).
 pub enum Flushed {
-    /// openraft, about entries. The histogram gets the time since their append began.
+    /// Notifies openraft of appended entries. The histogram records the time since the append began.
     Entries(LogFlushed<TypeConfig>, Instant, Histogram),
-    /// Those who wait for a leader's own proposals. The histogram is as above.
+    /// Completes the sync of a leader's own proposals. The histogram is as above.
     Proposals(Syncing, Instant, Histogram),
-    /// A task.
+    /// Wakes a task.
     Task(oneshot::Sender<io::Result<()>>),
-    /// A thread that may block.
+    /// Wakes a blocked thread.
     Thread(mpsc::Sender<io::Result<()>>),
 }
 

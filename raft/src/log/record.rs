@@ -15,7 +15,6 @@ use raft_log::codeq::{Decode, Encode};
 use super::flushed::Flushed;
 use crate::types::{Entry, LogId, Membership, Proposal, TypeConfig, Vote};
 
-/// These types, for raft-log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogTypes;
 
@@ -82,15 +81,15 @@ impl Decode for RecordVote {
     }
 }
 
-/// What an entry holds. The number is written.
+/// The type of an entry. The discriminant is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum RecordKind {
-    /// Nothing. This is the first entry of each new leader.
+    /// No payload. This is the first entry of each new leader.
     Blank = 0,
     /// Commands.
     Proposal = 1,
-    /// The members from this entry on.
+    /// A membership change.
     Membership = 2,
 }
 
@@ -133,8 +132,7 @@ impl Decode for RecordPayload {
 }
 
 impl RecordPayload {
-    /// About the bytes that the entry takes, in memory, on disk or in a message: its payload, and 64 for everything
-    /// else.
+    /// The approximate size of the entry in memory, on disk or in a message: its payload, plus 64 bytes of overhead.
     pub(super) fn size(&self) -> usize {
         self.bytes.len() + 64
     }
@@ -164,7 +162,7 @@ impl RecordPayload {
     }
 }
 
-/// The error for wrong bytes. It is never `UnexpectedEof`, because `check` takes that for a torn write.
+/// The error for corrupt bytes. It is never `UnexpectedEof`, because `check` treats that as a torn write.
 fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

@@ -6,7 +6,7 @@ use super::store::LogStore;
 use crate::error::Error;
 use crate::types::Entry;
 
-/// Committed entries that follow one another.
+/// A run of consecutive committed entries.
 #[derive(Clone, Debug)]
 pub struct Segment {
     /// The index of the first entry.
@@ -18,7 +18,7 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Some entries from `first` on that are applied. `None` if the log does not have the first one.
+    /// Reads a batch of applied entries, starting at `first`. `None` if the log does not have that entry.
     pub(crate) fn read(log: &LogStore, first: u64, applied: u64) -> Result<Option<Segment>, Error> {
         let entries = log.batch(first, applied + 1)?;
         if entries.first().is_none_or(|entry| entry.log_id.index != first) {

@@ -35,13 +35,13 @@ const CACHE_BYTES: usize = 16 << 20;
 /// The buffer with which raft-log reads the files while it opens them.
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
-/// The vote and the entries of a replica, on disk. All clones are one log.
+/// A replica's vote and log entries, on disk. Clones share the log.
 #[derive(Clone, Debug)]
 pub struct LogStore {
     /// std's lock, because it poisons: a log that a panic left half-changed must not be used again.
     log: Arc<RwLock<RaftLog<LogTypes>>>,
     dir: PathBuf,
-    /// The file whose presence says that this log was used; see [`LogStore::open`].
+    /// The marker file that shows that this log has been used; see [`LogStore::open`].
     used: PathBuf,
     /// The size on disk when the log was opened, and the bytes of entries appended since.
     appended: Arc<AtomicU64>,
@@ -57,7 +57,7 @@ impl LogStore {
     /// `used` is a file beside the log that is written with the first vote. If it exists and the log is empty, the
     /// votes of this replica are lost. That is [`Error::LogLost`], in which `name` is the replica's.
     pub fn open(dir: &Path, used: &Path, name: &str) -> Result<LogStore, Error> {
-        // A volume that is only unmounted must find its mount point as it was.
+        // If the volume is merely unmounted, its mount point must stay untouched.
         if used.exists() && (!dir.exists() || dir.read_dir().is_ok_and(|mut files| files.next().is_none())) {
             return Err(Error::LogLost { path: dir.to_owned(), name: name.to_owned() });
         }
@@ -85,12 +85,10 @@ impl LogStore {
         Ok(store)
     }
 
-    /// The same log, written in this way.
     pub(crate) fn with_writes(self, writes: LogWrites) -> LogStore {
         LogStore { writes, ..self }
     }
 
-    /// The same log, which reports its appends to this.
     pub(crate) fn with_telemetry(self, telemetry: Arc<Telemetry>) -> LogStore {
         LogStore { telemetry, ..self }
     }
@@ -139,12 +137,12 @@ impl LogStore {
         state.vote().is_none() && state.last().is_none()
     }
 
-    /// Its directory.
+    /// The log's directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Its size on disk, in bytes.
+    /// The log's size on disk, in bytes.
     pub fn disk_bytes(&self) -> u64 {
         self.read().on_disk_size()
     }
@@ -196,9 +194,8 @@ impl LogStore {
         self.log.write().expect("no thread panics while it holds the log")
     }
 
-    /// Refuses a log that needs a newer build. Such a log has, after the last entry applied, one that activates an
-    /// unsupported cluster version or one of a newer format. A replica that was elected with it would commit that
-    /// entry.
+    /// Fails if an unapplied entry activates an unsupported cluster version or has a newer format. A replica that was
+    /// elected with such a log would commit that entry.
     pub(crate) fn check_rules(&self, applied: Option<LogId>) -> Result<(), Error> {
         let after = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
         let (purged, last) = {
@@ -306,9 +303,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Returns the vote as one that no quorum has granted, whatever was saved.
+    /// Returns the vote as uncommitted, whatever was saved.
     ///
-    /// openraft 0.9.25 calls this when it starts, and with a committed vote it would lead on at once in the same term
+    /// openraft 0.9.25 calls this at startup, and with a committed vote it would resume leading in the same term
     /// (`Engine::startup`). But the ledger of a restarted leader may lack entries that it acknowledged before. So it
     /// has to be elected, and to apply an entry of its new term, like any other replica.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
@@ -317,7 +314,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     /// Waits until the committed entries are on this disk. openraft 0.9.25 applies them only after this call
-    /// (`RaftCore::run_command`), and stops for good if it fails.
+    /// (`RaftCore::run_command`), and stops permanently if it fails.
     ///
     /// Nothing is saved. The ledger's store says what is applied, and the next leader says what is committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
@@ -387,8 +384,8 @@ mod tests {
     use super::*;
     use crate::log::check::decode;
 
-    /// What raft-log 0.4.6 itself does with the bytes that a crash may leave behind the last whole record. If it opened
-    /// the last of these files, `check::cut` would not be needed.
+    /// Pins how raft-log 0.4.6 handles the bytes that a crash may leave after the last complete record. If it opened
+    /// the last of these files, `check::truncate_file` would not be needed.
     #[tokio::test]
     async fn raft_log_opens_with_part_of_a_record_or_zeros_and_not_both() {
         for (part, zeros, opens) in [(0, 0, true), (20, 0, true), (0, 20, true), (20, 20, false)] {

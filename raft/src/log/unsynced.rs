@@ -14,7 +14,7 @@ use std::io;
 
 use tokio::sync::watch;
 
-/// The appends that the log has acknowledged and not synced yet. All clones are one.
+/// The appends that the log has acknowledged but not synced yet. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct Unsynced(watch::Sender<State>);
 
@@ -26,8 +26,8 @@ struct State {
     failure: Option<String>,
 }
 
-/// The sync of one append. It has failed if this is dropped before it has ended. chunked-wal 0.2.3 drops what is queued
-/// behind a write that fails (`FlushWorker::run_inner`).
+/// The sync of one append. Dropping this before it completes counts as a failure, because chunked-wal 0.2.3 drops
+/// everything queued behind a failed write (`FlushWorker::run_inner`).
 #[derive(Debug)]
 pub struct Syncing {
     unsynced: Unsynced,
@@ -52,9 +52,9 @@ impl Drop for Syncing {
 }
 
 impl Unsynced {
-    /// The append that begins at this index is about to be acknowledged.
+    /// Registers the append that starts at index `first`, before it is acknowledged.
     pub(super) fn begin(&self, first: u64) -> Syncing {
-        // Nobody waits for this.
+        // This change need not wake any waiter.
         self.0.send_if_modified(|state| {
             state.firsts.insert(first);
             false
@@ -62,14 +62,14 @@ impl Unsynced {
         Syncing { unsynced: self.clone(), first, result: None }
     }
 
-    /// Resolves with the reason once a sync has failed. openraft hears of that only if the entry is committed.
+    /// Waits until a sync fails, and returns the error. openraft sees the failure only if the entry is committed.
     pub(crate) async fn failure(&self) -> String {
         let mut state = self.0.subscribe();
         let state = state.wait_for(|state| state.failure.is_some()).await;
         state.ok().and_then(|state| state.failure.clone()).expect("`self` keeps the channel open")
     }
 
-    /// Waits until all acknowledged entries up to this index are on disk. Fails for good once a sync has failed.
+    /// Waits until all acknowledged entries up to this index are on disk. Fails permanently once a sync has failed.
     pub(crate) async fn synced(&self, index: u64) -> io::Result<()> {
         let is_synced = |state: &State| state.firsts.first().is_none_or(|first| *first > index);
         let mut state = self.0.subscribe();

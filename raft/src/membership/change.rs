@@ -4,21 +4,21 @@ use holdfast_api::raft::v1::change_members_request::{Change, Place};
 
 use crate::error::MemberError;
 
-/// A change of the members or of the leader.
+/// A membership change or a leadership transfer.
 #[derive(Clone, Debug)]
 pub enum MemberChange {
-    /// An empty replica takes the place of the member of this name, whose data is lost. It is at this address, or where
-    /// the lost one was.
+    /// Replaces the named member, whose data is lost, with an empty replica at the given address or at the member's
+    /// own.
     Replace(String, Option<String>),
-    /// The empty replica of this name at this address joins as a learner.
+    /// Adds the empty replica with this name and address as a learner.
     AddLearner(String, String),
-    /// The learner of this name becomes a voter.
+    /// Promotes the named learner to a voter.
     Promote(String),
-    /// The member of this name is at this address from now on.
+    /// Changes the address of the named member.
     Update(String, String),
-    /// The member of this name leaves the cluster.
+    /// Removes the named member.
     Remove(String),
-    /// The voter of this name takes the leadership, or the one whose log is the most advanced.
+    /// Transfers leadership to the named voter, or to the one whose log is the most up to date.
     Transfer(Option<String>),
 }
 

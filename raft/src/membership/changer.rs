@@ -21,18 +21,17 @@ use crate::network::{Inviter, wire};
 use crate::storage::applied::Applied;
 use crate::types::{Member, NodeId, Raft};
 
-/// How long a change waits before it looks again whether the one before it is committed.
+/// The interval at which a change checks whether the previous one is committed.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// The pause before a replica that could not be reached is asked once more.
+/// The delay before the one retry to an unreachable replica.
 const RECONNECT: Duration = Duration::from_millis(250);
-/// How long a member may take to answer, and to get what the log has when it is asked.
+/// How long a member may take to respond, and to replicate the entries that the log had when it was polled.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Changes the members, as leader. Every change may be repeated. Each one first completes what an earlier one left half
-/// done.
+/// Changes the membership, on the leader. Every change is idempotent, and first completes any half-finished one.
 pub(crate) struct MemberChanger {
     pub(crate) node: NodeId,
-    /// `host:port` where this replica says that the others reach it.
+    /// This replica's advertised `host:port`.
     pub(crate) address: String,
     pub(crate) raft: Raft,
     pub(crate) members: Members,
@@ -45,23 +44,21 @@ pub(crate) struct MemberChanger {
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// What became of a change.
+/// The result of a membership change that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Made {
-    /// It is committed.
     Done,
-    /// This replica was to leave and has transferred its leadership first. The new leader has to make the change.
+    /// This replica is the one to remove, so it transferred leadership. The new leader has to make the change.
     ByNextLeader,
 }
 
-/// Whether a member would count for a quorum now.
+/// A member's replication state, which decides whether it would count towards a quorum now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Standing {
-    /// It answers, and has every entry that the log had when it was asked.
+    /// It responds, and has every entry that the log had when it was polled.
     Current,
-    /// It answers, and its log ends earlier.
+    /// It responds, but lacks entries.
     Behind { has: u64, of: u64 },
-    /// It does not answer.
     Silent,
 }
 
@@ -75,7 +72,7 @@ impl Standing {
     }
 }
 
-/// The right to change the members. There is one change at a time, and it begins with one committed set of voters.
+/// The lock on membership changes. There is one change at a time, and it begins with one committed set of voters.
 type Turn<'a> = MutexGuard<'a, ()>;
 
 impl MemberChanger {
@@ -95,7 +92,7 @@ impl MemberChanger {
         self.join(&turn, name, address, deadline).await.map(drop)
     }
 
-    /// Makes a learner a voter, if its log has all that this one has.
+    /// Promotes a learner to a voter, if it has caught up.
     pub(crate) async fn promote(&self, name: &str, deadline: Instant) -> Result<(), MemberError> {
         let turn = self.turn(deadline).await?;
         let (node, voter) = self.members.one_named(name)?;
@@ -155,8 +152,8 @@ impl MemberChanger {
         self.make(&turn, ChangeMembers::SetNodes([(node, member)].into()), deadline).await
     }
 
-    /// Puts an empty replica in the place of a member whose data is lost. The new one joins as a learner and catches
-    /// up. Then one joint change gives it the vote of the lost one.
+    /// Replaces a member whose data is lost with an empty replica. The new one joins as a learner and catches up. Then
+    /// one joint consensus change swaps the two as voters.
     pub(crate) async fn replace(
         &self,
         name: &str,
@@ -170,7 +167,7 @@ impl MemberChanger {
         };
         let address = address.unwrap_or(&lost.address).to_owned();
         let node = self.join(&turn, name, &address, deadline).await?;
-        // It may catch up for long. Meanwhile other changes are possible.
+        // Catching up may take long, so other changes are allowed meanwhile.
         drop(turn);
         self.caught_up(node, name, deadline).await?;
         let turn = self.turn(deadline).await?;
@@ -194,8 +191,8 @@ impl MemberChanger {
 
     /// Makes the empty replica at an address a learner. If it is a member already, nothing is done.
     ///
-    /// The cluster version is not raised during the turn, so the replica becomes a member before a version that its
-    /// build may not support takes effect.
+    /// The cluster version is not raised while the lock is held, so the replica becomes a member before a version that
+    /// its build may not support takes effect.
     async fn join(&self, turn: &Turn<'_>, name: &str, address: &str, deadline: Instant) -> Result<NodeId, MemberError> {
         let answer = self.identify(address, deadline).await?;
         if answer.name != name {
@@ -241,7 +238,7 @@ impl MemberChanger {
         Err(MemberError::Rules { name: name.to_owned(), known, in_force })
     }
 
-    /// Refuses a set of voters of which too few are there to decide anything. The cluster would stop with them.
+    /// Rejects a voter set in which fewer than a quorum are up to date. The cluster would become unavailable with it.
     async fn check_quorum(&self, voters: &BTreeSet<NodeId>, deadline: Instant) -> Result<(), MemberError> {
         let quorum = voters.len() / 2 + 1;
         let name = |node: NodeId| self.members.get(node).map_or_else(|| format!("{node:016x}"), |member| member.name);
@@ -264,7 +261,7 @@ impl MemberChanger {
         ))
     }
 
-    /// Whether a member would count for a quorum now. Waits a little for one that is about to catch up.
+    /// Polls a member, and waits briefly for it to catch up.
     async fn standing(&self, node: NodeId, deadline: Instant) -> Standing {
         if node == self.node {
             return Standing::Current;
@@ -297,7 +294,6 @@ impl MemberChanger {
         }
     }
 
-    /// Asks the replica at an address who it is.
     async fn identify(&self, address: &str, deadline: Instant) -> Result<pb::IdentifyResponse, MemberError> {
         let until = Instant::now() + patience(deadline);
         let ask = || self.inviter.identify_within(until.saturating_duration_since(Instant::now()), address);
@@ -311,10 +307,10 @@ impl MemberChanger {
         }
     }
 
-    /// Waits until no other change is being made, and completes one that was left half done.
+    /// Waits until no other change is in progress, and completes a half-finished one.
     ///
-    /// Without that, a repeated change would find its result among the members and call it done, while the cluster
-    /// still needs a quorum of its previous voters. The next loss of a replica could then stop the cluster for good.
+    /// Otherwise a retried change would find its result in the membership and report success, while the cluster still
+    /// needs a quorum of its previous voters. The next loss of a replica could then stop the cluster permanently.
     async fn turn(&self, deadline: Instant) -> Result<Turn<'_>, MemberError> {
         let turn = tokio::time::timeout_at(deadline.into(), self.changing.lock()).await;
         let turn = turn.or_else(|_| late("another membership change is in progress"))?;
@@ -322,8 +318,8 @@ impl MemberChanger {
         Ok(turn)
     }
 
-    /// Brings the members to one committed set of voters. A change of voters has two steps, and between them its leader
-    /// may fail or its caller may give up.
+    /// Leaves joint consensus. A change of voters has two steps, and between them the leader may fail or the caller may
+    /// be cancelled.
     async fn complete(&self, turn: &Turn<'_>, deadline: Instant) -> Result<(), MemberError> {
         let voter_sets = tokio::time::timeout_at(deadline.into(), self.committed_voter_sets()).await;
         let voter_sets = voter_sets.or_else(|_| late("an earlier membership change is not committed yet"))??;
@@ -351,7 +347,6 @@ impl MemberChanger {
         }
     }
 
-    /// Commits a change.
     async fn make(
         &self,
         _: &Turn<'_>,
@@ -373,7 +368,7 @@ impl MemberChanger {
         if is_loopback(&self.address) && !is_loopback(&known.address) {
             return;
         }
-        // The cluster may know it by another name of the same place.
+        // The recorded address may be another name for this replica.
         if self.inviter.identify(&known.address).await.is_ok_and(|there| there.node == self.node) {
             return;
         }
@@ -383,7 +378,7 @@ impl MemberChanger {
         }
     }
 
-    /// Completes a change of voters that was left half done, if nobody is at it.
+    /// Completes a half-finished change of voters, unless another task holds the lock.
     pub(crate) async fn complete_change(&self, deadline: Instant) {
         let Ok(turn) = self.changing.try_lock() else { return };
         if self.members.voter_sets().len() > 1
@@ -398,7 +393,7 @@ fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:") || address.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback())
 }
 
-/// How long to wait for a member, so that enough time is left to make the change.
+/// How long to wait for a member, so that enough time is left to commit the change.
 fn patience(deadline: Instant) -> Duration {
     PATIENCE.min(deadline.saturating_duration_since(Instant::now()) / 2)
 }

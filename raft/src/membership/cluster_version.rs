@@ -19,18 +19,16 @@ use crate::request::Proposer;
 use crate::status::{Build, HeldBack, RulesStatus};
 use crate::types::NodeId;
 
-/// The members' names and builds, as the last round found them. Empty while this replica does not lead.
+/// The members' names and builds from the last poll. Empty on a follower.
 #[derive(Debug, Default)]
 pub(crate) struct MemberBuilds(Mutex<BTreeMap<NodeId, (String, Option<Build>)>>);
 
 impl MemberBuilds {
-    /// Notes what a round found.
     pub(crate) fn set(&self, reports: &BTreeMap<NodeId, MemberReport>) {
         let build = |(node, report): (&NodeId, &MemberReport)| (*node, (report.name.clone(), report.build.clone()));
         *self.0.lock() = reports.iter().map(build).collect();
     }
 
-    /// A member's build, if it said so.
     pub(crate) fn get(&self, node: NodeId) -> Option<Build> {
         self.0.lock().get(&node)?.1.clone()
     }
@@ -57,7 +55,7 @@ pub(crate) struct VersionUpgrader {
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) timeout: Duration,
     pub(crate) window: Arc<RollbackWindow>,
-    /// A new cluster rises to this version without a rollback window.
+    /// A new cluster is raised to this version without a rollback window.
     pub(crate) bootstrap_version: Rules,
 }
 
@@ -70,7 +68,7 @@ impl VersionUpgrader {
             (tables.clock().rules, tables.settings().rules_hold)
         });
         let known = reports.values().map(|report| report.build.as_ref().map(|build| build.rules));
-        // `None` is the least, so a round in which a member did not answer records nothing.
+        // `None` sorts first, so a poll in which a member did not respond records nothing.
         if let Some(supported) = known.clone().min().flatten() {
             self.window.record_support(supported, Instant::now());
         }
@@ -105,7 +103,7 @@ fn to_raise(in_force: Rules, hold: Rules, known: impl Iterator<Item = Option<Rul
     (to > in_force).then_some(to)
 }
 
-/// What blocks the upgrade to the newest cluster version that any member supports.
+/// The reasons why the cluster version is below the newest one that any member supports.
 fn held_back<'a>(
     in_force: Rules,
     hold: Rules,
@@ -128,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_raised_to_the_newest_that_all_know_and_the_hold_allows() {
+    fn the_cluster_version_is_raised_to_the_newest_that_all_support_and_the_hold_allows() {
         let raised = |in_force, hold, known: &[Option<Rules>]| to_raise(in_force, hold, known.iter().copied());
         assert_eq!(raised(1, 0, &[Some(2), Some(3), Some(2)]), Some(2));
         assert_eq!(raised(1, 0, &[Some(2), Some(1), Some(2)]), None, "one member knows only rules 1");
@@ -142,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_the_rules_back_is_named() {
+    fn upgrade_blockers_are_reported() {
         let names = ["a".to_owned(), "b".to_owned(), "c".to_owned()];
         let held = |in_force, hold, known: [Option<Rules>; 3]| held_back(in_force, hold, names.iter().zip(known));
         let member = |name: &str, known| HeldBack::Member { name: name.to_owned(), known };

@@ -2,17 +2,17 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `survey` | polls the members for their free space, build and digest |
+//! | `poller` | polls the members for their free space, build and digest |
 //! | `rollback_window` | delays a new cluster version after an upgrade |
 //! | `cluster_version` | raises the cluster version once every member supports it |
 //! | `change` | the membership changes that an operator can request |
 //! | `transfer` | transfers leadership to another voter |
 //! | `changer` | adds, promotes, moves, replaces and removes members, as leader |
 //! | `router` | forwards a change to the leader |
-//! | `outside` | forwards a change from a replica that is not a member yet |
+//! | `non_member` | forwards a change from a replica that is not a member yet |
 //! | `removal` | detects that this replica was removed |
-//! | `rivals` | detects that another replica was restored, too |
-//! | `succession` | detects that a restored cluster has superseded this one |
+//! | `duplicate_restore` | detects that another replica was restored, too |
+//! | `superseded` | detects that a restored cluster has superseded this one |
 
 mod change;
 mod changer;

@@ -13,7 +13,7 @@ use crate::error::MemberError;
 use crate::network::Inviter;
 use crate::time::deadline::pause_before_retry;
 
-/// Asks the replicas at these addresses for a change until one of them leads.
+/// Sends a change to the replicas at these addresses until it reaches the leader.
 pub(crate) async fn ask_group(
     inviter: &Inviter,
     addresses: &[String],

@@ -19,7 +19,7 @@ use crate::storage::applied::Position;
 use crate::storage::data_dir::Marker;
 use crate::types::{NodeId, StoredMembership};
 
-/// Stops this replica once it was removed.
+/// Stops this replica once it has been removed from the cluster.
 pub(crate) struct Removal {
     pub(crate) node: NodeId,
     pub(crate) name: String,
@@ -33,7 +33,7 @@ pub(crate) struct Removal {
 }
 
 impl Removal {
-    /// Asks the others whenever this replica has heard of no leader for the maximum election timeout.
+    /// Queries the other members whenever no leader has been in contact for the maximum election timeout.
     pub(crate) async fn watch(self) {
         loop {
             let silent_since = Instant::now();
@@ -74,7 +74,6 @@ impl Removal {
     }
 }
 
-/// Refuses the data directory of a replica that was removed from its cluster.
 pub(crate) fn refuse_removed(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Removed.read(data_dir)? {
         Some(what) => Err(Error::Removed { path: data_dir.to_owned(), what, name: name.to_owned() }),

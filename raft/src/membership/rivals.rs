@@ -20,7 +20,7 @@ pub(crate) struct RivalCheck {
 }
 
 impl RivalCheck {
-    /// For the only member of a cluster: says to which other restored replica it must give way, if to any.
+    /// For a sole member: describes the other restored replica to which it must yield, if there is one.
     pub(crate) async fn find_rival(&self, is_starting: bool) -> Option<String> {
         let others = self.initial_members.iter().filter(|(name, _)| *name != self.name && !self.former.is_empty());
         let answers = join_all(others.map(async |(name, address)| {
@@ -31,7 +31,7 @@ impl RivalCheck {
         Some(format!("only one replica may be restored, and {name} was restored too, as Raft cluster {cluster}"))
     }
 
-    /// Of two replicas that each run this check, exactly one gives way.
+    /// Of two replicas that both run this check, exactly one yields.
     fn gives_way_to(&self, other: &IdentifyResponse, is_starting: bool) -> bool {
         if other.former.contains(&self.node) {
             return true;

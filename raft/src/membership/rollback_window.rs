@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 /// If a member does not answer for this long, or another replica leads, it may have crashed or been rolled back.
 const GAP_MAX: Duration = Duration::from_mins(1);
 
-/// The newest cluster version that all members support, and when they first and last said so.
+/// The newest cluster version that all members support, and when they first and last reported it.
 #[derive(Clone, Copy, Debug)]
 struct Support {
     version: Rules,

@@ -14,7 +14,7 @@ use crate::network::members::Members;
 use crate::network::{Peers, refusal};
 use crate::time::deadline::{millis_until, pause_before_retry};
 
-/// Makes changes here if this replica leads, else forwards them to the leader.
+/// Applies changes locally on the leader, or forwards them to it.
 pub(crate) struct ChangeRouter {
     pub(crate) changer: Arc<MemberChanger>,
     pub(crate) leadership: Arc<Leadership>,
@@ -24,10 +24,11 @@ pub(crate) struct ChangeRouter {
 }
 
 impl ChangeRouter {
-    /// Has the leader make a change. If a leader steps down or does not answer, the change is repeated until the
-    /// deadline, which is harmless for every change.
+    /// If a leader steps down or does not respond, the change is retried until the deadline. Every change is
+    /// idempotent.
     pub(crate) async fn change(&self, change: &MemberChange, deadline: Instant) -> Result<(), MemberError> {
-        // An attempt whose answer was lost may have made the change. The next one then finds nobody to remove or replace.
+        // An attempt whose response was lost may have succeeded. The next one then finds no member to remove or
+        // replace.
         let leaving = match change {
             MemberChange::Remove(name) | MemberChange::Replace(name, _) => self.members.named(name),
             _ => Vec::new(),
@@ -62,7 +63,6 @@ impl ChangeRouter {
         }
     }
 
-    /// Makes a change as leader.
     pub(crate) async fn change_here(&self, change: &MemberChange, deadline: Instant) -> Result<Made, MemberError> {
         let changer = &self.changer;
         match change {
@@ -77,8 +77,8 @@ impl ChangeRouter {
     }
 }
 
-/// Whether an error says that an earlier attempt has made the change. `was_member`: somebody had the name before the first
-/// attempt. `has_left`: one of these is no member any more.
+/// Whether an error shows that an earlier attempt succeeded. `was_member`: a member had the name before the first
+/// attempt. `has_left`: one such member has since been removed.
 ///
 /// The latter alone proves no replacement. It may be the new replica, whose addition the next leader has undone.
 fn was_made(change: &MemberChange, error: &MemberError, was_member: bool, has_left: bool) -> bool {
@@ -102,8 +102,8 @@ pub(super) enum ForwardError {
     NotLeader { why: String },
 }
 
-/// Asks the replica at an address, which may lead, for a change. `Err`: it has not made the change, or its answer is
-/// lost. The request is to be repeated.
+/// Sends a change to the replica at `address`. The outer `Err` means that the change was not made or that the response
+/// was lost, so the caller retries.
 pub(super) async fn send(
     peers: &Peers,
     address: &str,
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_replacement_counts_as_made_only_if_the_leader_finds_nothing_to_replace() {
+    fn a_retried_replacement_succeeds_only_if_the_leader_finds_nothing_to_replace() {
         let counts = |error: &MemberError, has_left| {
             let forwarded = refusal::member_error_of(&refusal::of_member_change(error.clone())).expect("it is final");
             was_made(&MemberChange::Replace("b".to_owned(), None), &forwarded, true, has_left)

@@ -15,7 +15,7 @@ use crate::network::Inviter;
 use crate::storage::data_dir::Marker;
 use crate::types::{ClusterId, Member, NodeId, Raft};
 
-/// Stops this replica once it finds its cluster's successor at the address of a member.
+/// Stops this replica once a member's address answers for a cluster that supersedes this one.
 pub(crate) struct Succession {
     pub(crate) node: NodeId,
     pub(crate) name: String,
@@ -28,8 +28,8 @@ pub(crate) struct Succession {
 }
 
 impl Succession {
-    /// Asks at the start, which is before this replica may vote, and then whenever it follows no leader. So a leader
-    /// asks, too: the lost members may come back together and be a quorum.
+    /// Checks at startup, before this replica may vote, and then whenever it follows no leader. So a leader checks too:
+    /// the lost members may come back together and form a quorum.
     pub(crate) async fn watch(self) {
         loop {
             if let Some(what) = self.successor().await {
@@ -45,7 +45,7 @@ impl Succession {
         }
     }
 
-    /// Says which cluster has taken the place of this replica's, if one has.
+    /// Describes the cluster that has superseded this replica's, if there is one.
     async fn successor(&self) -> Option<String> {
         // Neither the ledger's store nor openraft's metrics need have the members right after the start.
         let members = self.raft.with_raft_state(|state| {
@@ -75,10 +75,10 @@ impl Succession {
     }
 }
 
-/// Whether the replica that answers at a member's address has taken the place of the cluster `own`.
+/// Whether the replica that answers at a member's address has superseded the cluster `own`.
 ///
 /// Its snapshot may know none of the members, if it was restored before or they were all replaced since. Then the name
-/// counts. Two such clusters may each find the other, so only the older one gives way.
+/// counts. Two such clusters may each find the other, so only the older one yields.
 fn supersedes(answer: &IdentifyResponse, own: ClusterId, members: &BTreeMap<NodeId, Member>) -> bool {
     if answer.former.iter().any(|node| members.contains_key(node)) {
         return answer.cluster != own.0;
@@ -87,7 +87,7 @@ fn supersedes(answer: &IdentifyResponse, own: ClusterId, members: &BTreeMap<Node
     was_restored && answer.cluster > own.0 && members.values().any(|member| member.name == answer.name)
 }
 
-/// Keeps a replica from starting again, and returns the error with which it stops.
+/// Writes the marker that prevents a restart, and returns the fatal error.
 pub(crate) fn mark_superseded(data_dir: &Path, name: &str, what: String) -> Error {
     if let Err(error) = Marker::Superseded.write(data_dir, &what) {
         tracing::error!(%error, "cannot write the `superseded` marker");
@@ -95,7 +95,6 @@ pub(crate) fn mark_superseded(data_dir: &Path, name: &str, what: String) -> Erro
     Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }
 }
 
-/// Refuses the data directory of a replica whose cluster was superseded.
 pub(crate) fn refuse_superseded(data_dir: &Path, name: &str) -> Result<(), Error> {
     match Marker::Superseded.read(data_dir)? {
         Some(what) => Err(Error::Superseded { path: data_dir.to_owned(), what, name: name.to_owned() }),
@@ -108,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_gives_way_to_one_restored_from_it_or_restored_later_under_the_name_of_a_member() {
+    fn a_cluster_is_superseded_by_one_restored_from_it_or_restored_later_under_a_member_name() {
         let members = BTreeMap::from([(1, Member { name: "a".to_owned(), ..Member::default() })]);
         let ends = |cluster, name: &str, former| {
             let answer = IdentifyResponse { cluster, name: name.to_owned(), former, ..IdentifyResponse::default() };

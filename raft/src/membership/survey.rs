@@ -17,13 +17,11 @@ use crate::storage::disk::DataDisk;
 use crate::time::wall_clock::{WallClock, agree};
 use crate::types::{Member, NodeId};
 
-/// How long a member may take to answer when all are asked.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks members about themselves.
 #[derive(Clone)]
 pub(crate) struct Survey {
-    /// This replica, which answers from its own disk and checkpoints.
+    /// This replica, which is polled locally.
     pub(crate) node: NodeId,
     pub(crate) members: Members,
     pub(crate) peers: Peers,
@@ -31,20 +29,20 @@ pub(crate) struct Survey {
     pub(crate) checkpoints: Arc<Checkpoints>,
 }
 
-/// What a member said of itself in a round.
+/// One member's response to a poll.
 pub(crate) struct MemberReport {
     pub(crate) name: String,
     pub(crate) voter: bool,
-    /// Its free space in bytes, if it said so.
+    /// Its free space in bytes, if reported.
     pub(crate) free: Option<u64>,
-    /// Its build, if it said so.
+    /// Its build, if reported.
     pub(crate) build: Option<Build>,
     /// The digests of its ledger, by index. Empty if it did not answer.
     pub(crate) checkpoints: BTreeMap<u64, u128>,
 }
 
 impl Survey {
-    /// Asks all members at once, voters and learners. Each has a report, whether it answered or not.
+    /// Polls voters and learners concurrently. Each gets a report, even if it did not respond.
     pub(crate) async fn ask_all(&self) -> BTreeMap<NodeId, MemberReport> {
         let asked = self.members.all().into_iter().map(|(node, member, voter)| async move {
             let (free, build, checkpoints) = if node == self.node {
@@ -74,13 +72,13 @@ impl Survey {
         own.steady().filter(|later| agree(now, *later))
     }
 
-    /// Asks another member; `None` if it does not answer in time.
+    /// Returns `None` if the member does not respond in time.
     pub(crate) async fn ask(&self, node: NodeId, member: &Member, timeout: Duration) -> Option<pb::SpaceResponse> {
         let mut client = self.peers.messages(&member.address).ok()?;
         let request = pb::SpaceRequest { route: Some(self.peers.route(node)) };
         let answer = async {
             match client.space(request).await {
-                // The connection may be one that a restart of the member broke. The next call connects again.
+                // A restart of the member may have broken the connection. The next call reconnects.
                 Err(_) => client.space(request).await,
                 answer => answer,
             }

@@ -22,7 +22,7 @@ use crate::network::{Peers, wire};
 use crate::request::GroupCommit;
 use crate::types::{Member, NodeId, Raft};
 
-/// By this much a wait is longer than the promise that it has to outlast.
+/// The extra time to wait after a leader lease should have expired.
 const MARGIN: Duration = Duration::from_millis(10);
 
 /// Transfers leadership from this replica to another voter.
@@ -34,7 +34,6 @@ pub(crate) struct LeadershipTransfer {
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) peers: Peers,
     pub(crate) survey: Survey,
-    /// The minimum election timeout.
     pub(crate) election_min: Duration,
 }
 
@@ -54,7 +53,7 @@ impl LeadershipTransfer {
         let Some(transferring) = self.leadership.begin_transfer() else {
             return refused("a leadership transfer is already in progress");
         };
-        // No new proposals are taken, and those in flight come to their end.
+        // New proposals are rejected, and those in flight finish.
         self.group_commit.drain(deadline).await;
         let mut metrics = self.raft.metrics();
         let caught_up = metrics.wait_for(|metrics| {
@@ -87,8 +86,8 @@ impl LeadershipTransfer {
         }
     }
 
-    /// A new leader has made the voters' promise to itself. This waits until it can vote for a successor, where its vote
-    /// would be enough. It serves meanwhile.
+    /// A newly elected leader is bound by its own lease, like its voters. If its vote would be enough to elect a
+    /// successor, this waits until it may cast that vote. It keeps serving meanwhile.
     pub(crate) async fn outlast_own_promise(&self, deadline: Instant) -> Result<(), MemberError> {
         let elected = self.raft.with_raft_state(RaftState::vote_last_modified).await.ok().flatten();
         let Some(elected) = elected.filter(|_| matches!(self.members.voters().len(), 2 | 3)) else { return Ok(()) };
@@ -96,7 +95,7 @@ impl LeadershipTransfer {
         tokio::time::timeout_at(deadline.into(), over).await.or_else(|_| late("the leader has only just been elected"))
     }
 
-    /// The first of the candidates that answers. In an idle cluster, the log of a voter that is down is as long as any.
+    /// The first candidate that responds. In an idle cluster, the log of a voter that is down is as long as any.
     async fn successor(&self, to: Option<&str>, deadline: Instant) -> Result<(NodeId, Member), MemberError> {
         let mut silent = Vec::new();
         for node in self.candidates(to)? {

@@ -1,4 +1,4 @@
-//! Identifies replicas that are not members yet, and invites them into the Raft cluster.
+//! Identifies replicas that are not members yet, and asks them to join the Raft cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,8 +26,8 @@ pub(crate) enum InviteError {
     JoinTimedOut,
 }
 
-/// Asks replicas outside of the cluster who they are, and makes them members. These calls name no cluster, or one that
-/// the other replica does not know yet. So they carry the cluster token, by which the other replica recognizes its own.
+/// The client for the `Identify` and `Join` RPCs. These name no cluster, or one that the other replica does not know
+/// yet, so they include the cluster token instead.
 #[derive(Clone)]
 pub(crate) struct Inviter {
     pub(crate) peers: Peers,
@@ -36,12 +36,10 @@ pub(crate) struct Inviter {
 }
 
 impl Inviter {
-    /// Asks which replica is at an address.
     pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse, InviteError> {
         self.identify_within(self.timings.election_min, address).await
     }
 
-    /// The same, with a time of the caller's choice.
     pub(crate) async fn identify_within(
         &self,
         timeout: Duration,
@@ -51,8 +49,7 @@ impl Inviter {
         let request = pb::IdentifyRequest { token: self.token.clone() };
         let answer = async {
             match client.identify(request.clone()).await {
-                // A restart of the replica breaks a connection that is kept, and only the call after that connects
-                // again.
+                // A restart of the replica breaks a cached connection, and only the next call reconnects.
                 Err(_) => client.identify(request).await,
                 answer => answer,
             }
@@ -64,8 +61,8 @@ impl Inviter {
         }
     }
 
-    /// Makes an empty replica a member of the cluster that `route` names. The replica has the cluster on its disk when
-    /// this returns. `founders` is empty if the cluster is formed already.
+    /// Asks an empty replica to join the cluster that `route` names. The replica has stored that durably when this
+    /// returns. `initial_members` is empty if the cluster is already bootstrapped.
     pub(crate) async fn invite(
         &self,
         route: pb::Route,

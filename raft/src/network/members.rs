@@ -9,8 +9,8 @@ use crate::types::{Member, NodeId, Raft};
 
 /// The members and the leader, as openraft's metrics have them.
 ///
-/// Each function borrows the metrics once and lets them go before it returns. A thread that borrows them twice can wait
-/// for openraft, which waits for the first borrow to end.
+/// Each function borrows the metrics once and releases them before it returns. A thread that borrows them twice can
+/// wait for openraft, which waits for the first borrow to end.
 #[derive(Clone)]
 pub(crate) struct Members(Raft);
 
@@ -28,7 +28,6 @@ impl Members {
         membership.nodes().map(|(node, member)| (*node, member.clone(), votes(*node))).collect()
     }
 
-    /// All voters.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.0.metrics().borrow().membership_config.membership().voter_ids().collect()
     }
@@ -44,19 +43,18 @@ impl Members {
         self.voter_sets().pop().unwrap_or_default()
     }
 
-    /// A member by its id.
     pub(crate) fn get(&self, node: NodeId) -> Option<Member> {
         self.0.metrics().borrow().membership_config.membership().get_node(&node).cloned()
     }
 
-    /// The members of a name, and whether each votes. There are two while one replaces the other.
+    /// The members with this name, and whether each votes. There are two during a replacement.
     pub(crate) fn named(&self, name: &str) -> Vec<(NodeId, Member, bool)> {
         let mut all = self.all();
         all.retain(|(_, member, _)| member.name == name);
         all
     }
 
-    /// The one member of a name, and whether it votes.
+    /// The ID of the only member with this name, and whether it votes.
     pub(crate) fn one_named(&self, name: &str) -> Result<(NodeId, bool), MemberError> {
         match self.named(name).as_slice() {
             [(node, _, voter)] => Ok((*node, *voter)),

@@ -9,7 +9,7 @@
 //! | `peers` | peer connections, and the cluster ID for messages |
 //! | `wire` | converts openraft's types and ours to and from protobuf |
 //! | `refusal` | converts the errors of forwarded requests to and from protobuf |
-//! | `inviter` | identifies and invites replicas that are not members yet |
+//! | `join_client` | identifies replicas that are not members yet, and asks them to join |
 //! | `transport` | sends openraft's appends, votes and snapshots |
 
 mod inviter;

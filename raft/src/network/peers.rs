@@ -31,11 +31,10 @@ pub(crate) struct Peers {
     channels: Arc<Mutex<HashMap<(String, Use), Channel>>>,
     connect: Connect,
     connect_timeout: Duration,
-    /// Raft's own, on which the connections run even if a request on a busier runtime needs one first.
+    /// Raft's runtime. The connections run on it even if a request on a busier runtime needs one first.
     runtime: Handle,
 }
 
-/// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Use {
     Messages,
@@ -43,11 +42,10 @@ enum Use {
 }
 
 impl Use {
-    /// After how long without an answer a peer is pinged, and how long it may take to answer that. The connection to a
-    /// peer that does not answer is reopened, and what was on its way is sent again.
+    /// The idle time before a peer is pinged, and the ping's timeout. After a timeout the connection is reopened, and
+    /// the data in flight is sent again.
     ///
-    /// A ping waits behind the data that was sent before it, which is at most [`WINDOW_BYTES`]. So bulk data arrives over
-    /// every link that carries 7 kB a second.
+    /// A ping queues behind at most [`WINDOW_BYTES`] of data, so bulk data arrives over any link of at least 7 kB/s.
     fn keep_alive(self) -> (Duration, Duration) {
         match self {
             Use::Messages => (Duration::from_secs(2), Duration::from_secs(2)),
@@ -72,22 +70,19 @@ impl Peers {
         Some(self.cluster.load(Ordering::Acquire)).filter(|cluster| *cluster != 0).map(ClusterId)
     }
 
-    /// From now on messages name this cluster.
     pub(crate) fn set_cluster(&self, cluster: ClusterId) {
         self.cluster.store(cluster.0, Ordering::Release);
     }
 
-    /// Names the cluster and the replica for which a message is meant.
     pub(crate) fn route(&self, target: NodeId) -> pb::Route {
         pb::Route { cluster: self.cluster.load(Ordering::Acquire), target }
     }
 
-    /// The peer at an address, for messages.
     pub(crate) fn messages(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
         self.client(address, Use::Messages)
     }
 
-    /// The peer at an address, for snapshots and large appends.
+    /// A client on the connection for snapshots and large appends.
     pub(crate) fn bulk(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
         self.client(address, Use::Bulk)
     }
@@ -116,12 +111,12 @@ impl Peers {
     }
 }
 
-/// Why a call was not answered.
+/// Why a call failed.
 #[derive(Debug)]
 pub(crate) enum CallError {
-    /// The call did not reach the peer, or the peer refused it. Nothing was done.
+    /// The call did not reach the peer, or the peer rejected it. It had no effect.
     NotDone(String),
-    /// The call may have been done.
+    /// The call may have taken effect.
     Unknown(String),
 }
 

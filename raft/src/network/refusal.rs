@@ -6,7 +6,6 @@ use holdfast_statemachine::rules::Rules;
 
 use crate::error::{MemberError, ProposeError};
 
-/// What the leader answers if it does not propose forwarded commands.
 pub(crate) fn of_proposal(error: &ProposeError) -> Refused {
     let mut refused = Refused { message: error.to_string(), ..Refused::default() };
     let reason = match error {
@@ -40,7 +39,6 @@ pub(crate) fn of_proposal(error: &ProposeError) -> Refused {
     refused
 }
 
-/// The error from which [`of_proposal`] made a refusal.
 pub(crate) fn propose_error_of(refused: Refused) -> ProposeError {
     let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     match refused.reason() {
@@ -64,7 +62,6 @@ pub(crate) fn propose_error_of(refused: Refused) -> ProposeError {
     }
 }
 
-/// What the leader answers if it does not change the members.
 pub(crate) fn of_member_change(error: MemberError) -> Refused {
     let mut refused = Refused::default();
     let (reason, message) = match error {

@@ -37,31 +37,30 @@ use crate::types::{Entry, LogId, Member, NodeId, Raft, SnapshotFile, TypeConfig,
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The bytes of a snapshot in one message.
 const SNAPSHOT_PART_BYTES: usize = 256 << 10;
-/// An append with this many bytes of entries is sent beside the small ones, over a connection of its own.
+/// An append with this many bytes of entries uses the bulk connection.
 const BULK_BYTES: usize = 64 << 10;
-/// The most heartbeats beside bulk data that a peer has not answered yet.
+/// The maximum number of unacknowledged heartbeats during a bulk transfer.
 const HEARTBEATS_MAX: usize = 8;
-/// How long a new commit index waits for the next entries, with which it needs no append of its own.
+/// How long a new commit index waits to be piggybacked on the next entries.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 /// Makes openraft's clients, one for each peer.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) peers: Peers,
-    /// This replica.
     pub(crate) node: NodeId,
-    /// Is notified of every append that a peer answers.
+    /// Records every append that a peer acknowledges.
     pub(crate) lease: Arc<LeaderLease>,
-    /// Is notified of every snapshot that is sent.
+    /// Records every snapshot transfer.
     pub(crate) transfers: Arc<Transfers>,
-    /// No peer hears of a commit index that is among these entries.
+    /// A commit index among these entries is not sent to any peer.
     pub(crate) unsynced: Unsynced,
     pub(crate) heartbeat: Duration,
     /// How long a renewed lease lasts: the minimum election timeout.
     pub(crate) lease_time: Duration,
     /// How far this replica has applied the log.
     pub(crate) applied: watch::Receiver<Applied>,
-    /// Each append says how long after this it was sent.
+    /// The origin of the timestamp in each append.
     pub(crate) started: Instant,
     /// openraft, which is asked whether it still leads. The pointer is weak because openraft owns this network.
     pub(crate) raft: Weak<OnceLock<Raft>>,
@@ -82,31 +81,29 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// openraft's client of one peer.
 pub struct PeerNetwork {
     peer: Peer,
-    /// The append that is on its way to the peer, if there is one.
     on_its_way: Option<InFlightAppend>,
     /// The vote and the last entry of the latest append, if that had entries and the peer accepted them.
     accepted: Option<(Vote, Option<LogId>)>,
-    /// Dropping this withdraws a commit index that waits to be sent.
+    /// Dropping this cancels a deferred commit notice.
     delayed: Option<oneshot::Sender<()>>,
 }
 
-/// One peer.
 #[derive(Clone)]
 struct Peer {
     network: Network,
     address: String,
     target: NodeId,
-    /// Whether it answered the last append.
+    /// Whether the last append got a response.
     answers: Arc<AtomicBool>,
     round_trip: Histogram,
 }
 
-/// An append that is on its way.
+/// An append in flight.
 ///
-/// openraft 0.9.25 gives up an append after one heartbeat and sends the same entries again
-/// (`ReplicationCore::send_log_entries`). Over a slow link no answer would ever be heard that way: a leader could be
-/// elected there, and followed, but neither commit anything nor know that it is followed. So a task of its own sends
-/// each append, and when openraft repeats the append it gets the answer to the one that is on its way.
+/// openraft 0.9.25 times out an append after one heartbeat and resends the same entries
+/// (`ReplicationCore::send_log_entries`). Over a slow link no response would ever arrive: a leader could be elected and
+/// followed, but would neither commit anything nor renew its lease. So each append runs in its own task, and when
+/// openraft retries, it gets the response to the one in flight.
 #[derive(Debug)]
 struct InFlightAppend {
     vote: Vote,
@@ -136,14 +133,14 @@ impl PeerNetwork {
         });
     }
 
-    /// Sends an append, or waits for the answer to the one that is on its way already. Heartbeats go on beside a bulk
-    /// append.
+    /// Sends an append, or waits for the response to the one in flight. Heartbeats continue during a bulk append.
     async fn append(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         let (vote, prev) = (request.vote, request.prev_log_id);
-        // A heartbeat neither takes the answer to entries, for which openraft asks again, nor ends their way.
+        // A heartbeat must neither cancel the entries in flight nor consume their response, which openraft asks for
+        // again.
         if request.entries.is_empty()
             && self.on_its_way.as_ref().is_some_and(|it| it.vote == vote && it.last != it.prev)
         {
@@ -168,7 +165,7 @@ impl PeerNetwork {
         let last = append.last;
         self.on_its_way = None;
         match answer {
-            // openraft may repeat an append with more entries than the one that was on its way.
+            // openraft may retry with more entries than the append in flight had.
             Some(Ok(Ok(AppendEntriesResponse::Success))) if last < wanted => {
                 Ok(AppendEntriesResponse::PartialSuccess(last))
             }
@@ -247,7 +244,7 @@ impl Peer {
         Ok(response)
     }
 
-    /// openraft logs each append that fails, as an error. This logs a peer that begins to fail, or to answer again.
+    /// openraft logs every failed append as an error. This logs only when a peer becomes unreachable or reachable.
     fn log_whether_it_answers(&self, failure: Option<&Status>) {
         let answers = failure.is_none();
         if self.answers.swap(answers, Ordering::Relaxed) == answers {
@@ -260,13 +257,13 @@ impl Peer {
         }
     }
 
-    /// How far this replica is as the leader of a term. `None` if the peer has not answered yet, or if another replica may
-    /// lead: that one may have acknowledged more.
+    /// This replica's progress as the leader of `term`. `None` if the peer has not responded yet, or if another replica
+    /// may be the leader and may have acknowledged more.
     fn progress(&self, term: u64) -> Option<pb::Progress> {
         let network = &self.network;
-        // This comes first, so that all else is looked up later than the peer gave that answer.
+        // This is read first, so that everything else is sampled after the peer sent that response.
         let answered = network.lease.clock(self.target)?;
-        // An entry of its own term says that it has applied all that earlier leaders acknowledged.
+        // An applied entry of its own term proves that it has applied all that earlier leaders acknowledged.
         let applied = network.applied.borrow().log_id.filter(|id| id.leader_id.term == term)?.index;
         let raft = network.raft.upgrade()?;
         let metrics = raft.get()?.server_metrics();
@@ -287,9 +284,9 @@ impl Peer {
     /// Sends heartbeats for as long as this is polled, openraft answers, and this replica leads.
     ///
     /// While a peer is sent a snapshot, or installs it, openraft 0.9.25 sends it nothing else
-    /// (`ReplicationHandler::send_to_target`). Without these heartbeats the peer would stand for election.
+    /// (`ReplicationHandler::send_to_target`). Without these heartbeats the peer would start an election.
     async fn send_heartbeats(&self, vote: Vote) {
-        // Over a slow link an answer takes longer than a heartbeat, and it counts all the same.
+        // Over a slow link a response takes longer than a heartbeat, and it still renews the lease.
         let mut unanswered = JoinSet::new();
         let mut ticks = tokio::time::interval(self.network.heartbeat);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -348,17 +345,17 @@ impl Peer {
     }
 }
 
-/// Opens the file of a snapshot, and says how many bytes it has.
+/// Returns the file and its size.
 ///
 /// A file that cannot be opened now may be readable later, for example if this process has too many open files. With a
-/// storage error openraft would stop for good.
+/// storage error openraft would stop permanently.
 fn open(path: &Path) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
     let opened = std::fs::File::open(path).and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
     opened.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
 }
 
-/// Checks a snapshot again that its receiver found broken. If its file is broken here too, it is set aside, or it would
-/// be sent again and again.
+/// Verifies a snapshot that its receiver reported as corrupt. If the local file is corrupt too, it is set aside, or it
+/// would be resent forever.
 async fn recheck(file: SnapshotFile) {
     match tokio::task::spawn_blocking(move || set_aside_if_broken(&file)).await {
         Ok(Ok(())) => {}
@@ -399,8 +396,8 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         let (vote, last) = (request.vote, request.entries.last().map(|entry| entry.log_id));
         if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
-            // This says only what the peer has just said itself. It confirms no read, because openraft 0.9.25 makes new
-            // clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
+            // This only repeats what the peer has just acknowledged. It confirms no read, because openraft 0.9.25 makes
+            // new clients for that (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
             self.send_later(request);
             return Ok(AppendEntriesResponse::Success);
         }

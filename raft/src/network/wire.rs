@@ -1,4 +1,4 @@
-//! Converts openraft's types and ours to and from protobuf. `x` builds a message, and `x_of` parses one.
+//! Converts openraft's types and ours to and from protobuf.
 
 use std::collections::BTreeMap;
 
@@ -133,7 +133,6 @@ pub(crate) fn append_response_of(response: pb::AppendResponse) -> Result<AppendE
     })
 }
 
-/// The build of this process.
 pub(crate) fn build() -> pb::Build {
     let build = Build::this();
     pb::Build { rules: build.rules, version: build.version }
@@ -160,17 +159,16 @@ pub(crate) fn membership_of(bytes: &[u8]) -> Result<StoredMembership, Status> {
     codec::decode(Kind::PeerRequest, bytes).map_err(invalid)
 }
 
-/// A digest is 16 bytes, the highest first.
+/// A digest is 16 bytes, big-endian.
 pub(crate) fn digest(digest: u128) -> bytes::Bytes {
     digest.to_be_bytes().to_vec().into()
 }
 
-/// `None` if the bytes are not 16.
+/// `None` unless there are exactly 16 bytes.
 pub(crate) fn digest_of(bytes: &[u8]) -> Option<u128> {
     bytes.try_into().ok().map(u128::from_be_bytes)
 }
 
-/// The digests of a ledger at some entries, by index.
 pub(crate) fn checkpoints(checkpoints: &BTreeMap<u64, u128>) -> Vec<pb::Checkpoint> {
     checkpoints.iter().map(|(index, sum)| pb::Checkpoint { index: *index, digest: digest(*sum) }).collect()
 }
@@ -181,7 +179,6 @@ pub(crate) fn checkpoints_of(checkpoints: &[pb::Checkpoint]) -> BTreeMap<u64, u1
     checkpoints.iter().filter_map(read).collect()
 }
 
-/// The parts of a ledger's digest, one for each kind of row.
 pub(crate) fn kind_digests(kinds: &KindDigests) -> Vec<pb::KindDigest> {
     kinds.sums().map(|(tag, sum)| pb::KindDigest { tag: tag.into(), digest: digest(sum) }).collect()
 }
@@ -197,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checkpoints_come_back() {
+    fn checkpoints_round_trip() {
         let all = BTreeMap::from([(64, 7), (128, u128::MAX)]);
         assert_eq!(checkpoints_of(&checkpoints(&all)), all);
     }

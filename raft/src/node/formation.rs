@@ -29,28 +29,28 @@ use crate::types::{ClusterId, Member, NodeId};
 #[cfg(test)]
 mod tests;
 
-/// The last step of a formation. In production that is [`Started`](Step::Started). Tests stop where a crash might.
+/// The step after which bootstrap stops. In production that is [`Started`](Step::Started). Tests stop where a crash
+/// might.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
-    /// All others have said who they are.
+    /// All other initial members have reported their IDs.
     Identified,
-    /// The cluster is on the first member's disk.
+    /// The cluster record is on the first member's disk.
     Recorded,
-    /// So many of the others have it on their disks, too.
+    /// This many other members have stored it too.
     Joined(usize),
     /// The cluster is started.
     Started,
 }
 
-/// Why there is no cluster yet.
+/// Why bootstrap has not completed.
 #[derive(Debug)]
 pub(crate) enum Obstacle {
-    /// Something that may pass, or that an operator has to change. The formation is tried again.
+    /// A transient failure, or a configuration that an operator has to correct. Bootstrap is retried.
     Wait(String),
-    /// This replica is not one of those that form a cluster, or they have done so already. An operator has to do what
-    /// this says.
+    /// This replica is not an initial member, or the cluster already exists. The text tells the operator what to do.
     Outside(String),
-    /// This replica cannot go on.
+    /// A fatal error.
     Failed(Error),
 }
 
@@ -60,8 +60,8 @@ impl From<Error> for Obstacle {
     }
 }
 
-/// Makes a replica take part in its cluster: at once if it was in one before, else when the cluster is formed or the
-/// replica is added to one.
+/// Starts the replica as a cluster member: at once if it was one before, otherwise after bootstrap or after it is
+/// added.
 pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
     let is_first = replica.config.initial_members.first().is_some_and(|(name, _)| *name == replica.config.name);
     if let Some(group) = group {
@@ -81,8 +81,8 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
     loop {
         let outcome = if is_first { form(&replica, Step::Started).await } else { look_for_group(&replica).await };
         if replica.running().is_some() {
-            // The first member's own formation goes on until the cluster is started. If it was added to another cluster
-            // instead, that cluster has no founders here, and there is nothing left to form.
+            // The first member continues until the cluster is started. If it was added to another cluster instead, that
+            // record has no initial members, and there is nothing left to bootstrap.
             let was_added = replica.group.lock().await.as_ref().is_some_and(|group| group.founders.is_empty());
             if !is_first || was_added || outcome.is_ok() {
                 return;
@@ -98,7 +98,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
     }
 }
 
-/// Notes and logs what the replica waits for, unless it has become a member meanwhile.
+/// Publishes and logs the phase, unless the replica has become a member meanwhile.
 fn set_phase(replica: &Replica, phase: Phase) {
     replica.phase.send_if_modified(|current| {
         let changes = *current != Phase::Member && *current != phase;
@@ -114,7 +114,7 @@ fn set_phase(replica: &Replica, phase: Phase) {
     });
 }
 
-/// The first member's part in the formation. It may be begun again at any time before the cluster is started.
+/// The first member's part in bootstrap. It may be restarted at any time before the cluster is started.
 pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> {
     let (own_node, name, inviter) = (replica.node(), &replica.config.name, replica.inviter());
     let mut founders = BTreeMap::new();
@@ -129,7 +129,7 @@ pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> 
         return Ok(());
     }
     let mut joining = replica.group.lock().await;
-    // A formation that is begun again keeps the cluster's id.
+    // A restarted bootstrap keeps the cluster ID.
     let group = match joining.as_ref() {
         Some(begun) => ClusterRecord { cluster: begun.cluster, founders },
         None => ClusterRecord::new(founders),
@@ -165,8 +165,8 @@ pub(crate) async fn form(replica: &Replica, last: Step) -> Result<(), Obstacle> 
     Ok(())
 }
 
-/// What an operator has to do so that this replica takes part in a cluster that is formed. That depends on whether the
-/// replica that answered knows a member of this replica's name.
+/// Tells the operator how to join an existing cluster. That depends on whether the responding replica knows a member
+/// with this replica's name.
 fn formed(replica: &Replica, answer: &pb::IdentifyResponse) -> Obstacle {
     let (cluster, name) = (ClusterId(answer.cluster), &replica.config.name);
     let membership = wire::membership_of(&answer.membership).unwrap_or_default();
@@ -189,7 +189,7 @@ fn waiting_for(member: &Member, why: &str) -> Obstacle {
     Obstacle::Wait(format!("waiting for {} at {}: {why}", member.name, member.address))
 }
 
-/// The id of the replica at a founder's address, which has to be empty.
+/// The ID of the replica at an initial member's address. That replica must be empty.
 async fn identify_empty(replica: &Replica, inviter: &Inviter, member: &Member) -> Result<NodeId, Obstacle> {
     let answer = inviter.identify(&member.address).await.map_err(|error| waiting_for(member, &error.to_string()))?;
     if answer.name != member.name {
@@ -205,8 +205,8 @@ async fn identify_empty(replica: &Replica, inviter: &Inviter, member: &Member) -
     Ok(answer.node)
 }
 
-/// The other members' part in the formation. They wait to be invited, and meanwhile ask whether the cluster is formed
-/// already.
+/// The other members' part in bootstrap. They wait for a `Join` request, and meanwhile check whether the cluster
+/// already exists.
 async fn look_for_group(replica: &Replica) -> Result<(), Obstacle> {
     let (members, inviter) = (&replica.config.initial_members, replica.inviter());
     for (_, address) in members.iter().filter(|(name, _)| *name != replica.config.name) {
@@ -224,7 +224,7 @@ async fn look_for_group(replica: &Replica) -> Result<(), Obstacle> {
     })
 }
 
-/// Accepts an invitation if this replica is empty.
+/// Joins the cluster if this replica is empty.
 pub(crate) async fn join(replica: &Replica, request: &pb::JoinRequest) -> Result<(), Status> {
     let route = request.route.ok_or_else(|| Status::invalid_argument("route is missing"))?;
     if route.target != replica.node() {
@@ -262,7 +262,7 @@ pub(crate) async fn join(replica: &Replica, request: &pb::JoinRequest) -> Result
     Ok(())
 }
 
-/// Refuses to found a cluster whose members differ from this replica's initial members.
+/// Refuses to bootstrap a cluster whose members differ from this replica's initial members.
 fn check_founders(mine: &[(String, String)], theirs: &[pb::Member]) -> Result<(), Status> {
     let mine: BTreeSet<_> = mine.iter().map(|(name, address)| (name.as_str(), address.as_str())).collect();
     let theirs: BTreeSet<_> = theirs.iter().map(|member| (member.name.as_str(), member.address.as_str())).collect();
@@ -278,8 +278,7 @@ fn check_founders(mine: &[(String, String)], theirs: &[pb::Member]) -> Result<()
     )))
 }
 
-/// Refuses a caller with another token. This takes equally long whichever byte differs, so that the time says nothing
-/// about the token.
+/// Rejects a caller with another token. The comparison takes constant time, so timing reveals nothing about the token.
 pub(crate) fn check_token(replica: &Replica, token: &str) -> Result<(), Status> {
     let mine = replica.config.cluster_token.as_bytes();
     let differ =

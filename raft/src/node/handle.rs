@@ -27,10 +27,10 @@ use crate::time::deadline::pause_before_retry;
 use crate::time::leader_clock::wall_clock;
 use crate::types::{ClusterId, NodeId};
 
-/// How long a replica that stops waits for the append that it is working on. Only a hung disk takes longer.
+/// How long a stopping replica waits for the append in progress. Only a hung disk takes longer.
 const APPEND_MAX: Duration = Duration::from_secs(1);
 
-/// A replica: it proposes, reads, and changes the members. All clones are one replica.
+/// The handle to a replica, for proposals, reads and membership changes. Clones share the replica.
 #[derive(Clone)]
 pub struct Node {
     replica: Arc<Replica>,
@@ -40,8 +40,8 @@ pub struct Node {
 impl Node {
     /// Opens the replica's files and starts it.
     ///
-    /// Serve [`peer_service`](Node::peer_service) at `config.address` next, because the replicas need it to form the
-    /// cluster. Then wait for [`ready`](Node::ready).
+    /// Serve [`peer_service`](Node::peer_service) at `config.address` next, because the replicas need it to bootstrap
+    /// the cluster. Then wait for [`ready`](Node::ready).
     ///
     /// The future is boxed, because the caller's crate would otherwise compile all of openraft again.
     pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
@@ -86,8 +86,8 @@ impl Node {
         self.read_index(deadline).await
     }
 
-    /// Has the leader, whichever replica it is, put these commands into one entry of the log, and waits until that
-    /// entry is applied there. The commands of one call are never split over several entries.
+    /// Proposes these commands as part of one log entry, and waits until the leader has applied it. A follower forwards
+    /// them. The commands of one call are never split over several entries.
     pub async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
         let not_ready = || ProposeError::NotReady { why: self.replica.not_ready() };
         let proposer = &self.replica.running().ok_or_else(not_ready)?.proposer;
@@ -103,8 +103,7 @@ impl Node {
         pending.end(proposer.propose_here(commands, deadline).await)
     }
 
-    /// Waits until the ledger here has all that was committed before the call, so that a read that follows is
-    /// linearizable.
+    /// Waits until the local ledger has everything committed before the call, so that a following read is linearizable.
     pub async fn read_index(&self, deadline: Instant) -> Result<(), ReadError> {
         let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
         let read = self.replica.running().ok_or_else(not_ready)?.reads.wait(deadline).await;
@@ -114,8 +113,8 @@ impl Node {
         read
     }
 
-    /// How old a read without [`read_index`](Node::read_index) may be. That is how long ago this replica was last known
-    /// to have all that was committed. `None` if it never was since its start.
+    /// The staleness bound of a read without [`read_index`](Node::read_index): the time since this replica was last
+    /// known to have every committed entry. `None` if it has not been since startup.
     pub fn staleness(&self) -> Option<Duration> {
         let running = self.replica.running()?;
         let elected = {
@@ -132,17 +131,17 @@ impl Node {
         self.replica.contact.staleness(applied.index(), Instant::now())
     }
 
-    /// Reads the ledger as it is here. No entry is applied while `read` runs, so keep it short.
+    /// Reads the local ledger. No entry is applied while `read` runs, so keep it short.
     pub fn read<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
         self.replica.store.read(read)
     }
 
-    /// What a command would change if it were applied here now. No entry is applied meanwhile.
+    /// The changes that a command would make to the local ledger now. No entry is applied meanwhile.
     pub fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
         self.replica.store.preview(command)
     }
 
-    /// About the time that the next entry would have, in milliseconds since the Unix epoch.
+    /// The approximate timestamp of the next entry, in milliseconds since the Unix epoch.
     pub fn now(&self) -> holdfast_statemachine::Millis {
         self.replica.applied.borrow().now()
     }
@@ -152,7 +151,7 @@ impl Node {
         &self.replica.store
     }
 
-    /// The ledger's revision here, whenever it changes.
+    /// Watches the local ledger's revision.
     pub fn subscribe(&self) -> watch::Receiver<Revision> {
         self.revision.clone()
     }
@@ -162,8 +161,8 @@ impl Node {
         self.replica.applied.borrow().index()
     }
 
-    /// The term in which this replica leads, whenever it changes; `None` while it does not lead. A replica leads once
-    /// its ledger has all that was committed in earlier terms, and for as long as a quorum follows it.
+    /// Watches the term in which this replica leads; `None` while it does not. A replica leads once its ledger has
+    /// everything committed in earlier terms, and for as long as a quorum follows it.
     pub fn leadership(&self) -> watch::Receiver<Option<u64>> {
         self.replica.leads.subscribe()
     }
@@ -191,12 +190,12 @@ impl Node {
         self.replica.peers.cluster()
     }
 
-    /// What this replica has counted and timed since its start.
+    /// This replica's counters and histograms.
     pub fn metrics(&self) -> &Metrics {
         &self.replica.telemetry.metrics
     }
 
-    /// The traces of the requests for which this replica lately proposed the entry at this index, if there are any.
+    /// The request traces of the entry at this index, if this replica proposed it recently.
     pub fn traces(&self, index: u64) -> Option<Traces> {
         self.replica.telemetry.traced.get(index).map(|(traces, _)| traces)
     }
@@ -291,8 +290,8 @@ impl Node {
         self.status().await.members
     }
 
-    /// Puts an empty replica in the place of the member of this name, whose data is lost. The empty one is at
-    /// `address`, or where the lost one was if that is `None`.
+    /// Replaces the named member, whose data is lost, with an empty replica. That replica is at `address`, or at the
+    /// lost member's address if that is `None`.
     pub async fn replace(&self, name: &str, address: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
         self.change(MemberChange::Replace(name.to_owned(), address.map(str::to_owned)), deadline).await
     }
@@ -322,7 +321,7 @@ impl Node {
         self.change(MemberChange::Transfer(to.map(str::to_owned)), deadline).await
     }
 
-    /// Has the leader change the members or the leader, whichever replica this is.
+    /// Changes the membership or transfers leadership. A follower forwards the request to the leader.
     pub async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {
         if let Some(running) = self.replica.running() {
             return running.member_changes.change(&change, deadline).await;
@@ -339,7 +338,7 @@ impl Node {
         self.replica.snapshots.has_room(&self.replica.disk, self.replica.config.disk_watermark)
     }
 
-    /// Asks for a snapshot now, whether one is due or not. It is written after this returns.
+    /// Triggers a snapshot, whether one is due or not. It is written after this returns.
     pub async fn take_snapshot(&self) -> Result<(), ReadError> {
         let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
         let running = self.replica.running().ok_or_else(not_ready)?;
@@ -351,7 +350,7 @@ impl Node {
         self.replica.snapshots.newest().map(|(_, file)| file.path)
     }
 
-    /// Some entries from this index on that are applied here. `None` if that entry is purged, or not applied yet.
+    /// A batch of applied entries, starting at `first`. `None` if that entry is purged, or not applied yet.
     pub async fn log_segment(&self, first: u64) -> Result<Option<Segment>, Error> {
         let Some(applied) = self.applied_index() else { return Ok(None) };
         let log = self.replica.log.clone();
@@ -359,7 +358,7 @@ impl Node {
         read.map_err(|error| Error::Store(error.to_string()))?
     }
 
-    /// Has the leader compare the rows of all members at one new entry. One that differs from the majority stops.
+    /// Compares the rows of all members at one new entry, on the leader. A member that differs from the majority stops.
     pub async fn compare(&self, deadline: Instant) -> Result<CompareResponse, ReadError> {
         let not_ready = || ReadError::NotReady { why: self.replica.not_ready() };
         let running = self.replica.running().ok_or_else(not_ready)?;
@@ -394,10 +393,10 @@ impl Node {
         self.stop().await;
     }
 
-    /// Stops the replica at once. The others see no difference to a crash.
+    /// Stops the replica at once. To the other members this looks like a crash.
     pub async fn stop(&self) {
         self.replica.lifecycle.stop();
-        // openraft stops last. Whoever asked it something later would make it log errors.
+        // openraft stops last, because any later call to it would make it log errors.
         self.replica.lifecycle.close();
         let appending = tokio::time::timeout(APPEND_MAX, self.replica.appending.lock()).await;
         self.replica.tasks.end().await;
@@ -413,8 +412,7 @@ impl Node {
         }
     }
 
-    /// Resolves when this replica cannot go on, for example because a file could not be written or an entry could not
-    /// be read. The process has to end then.
+    /// Waits for a fatal error, such as a failed write or an unreadable entry. The process must then exit.
     pub async fn fatal(&self) -> Error {
         Error::Raft(self.replica.lifecycle.failure().await)
     }

@@ -53,7 +53,7 @@ impl Housekeeping {
         drop(tokio::task::spawn_blocking(move || reserve.adjust(free, watermark)).await);
     }
 
-    /// Asks all members about themselves if this replica leads in a term. Otherwise forgets what it knew of them.
+    /// Polls all members on the leader. On a follower, clears the results of earlier polls.
     async fn look_at_members(&self, term: Option<u64>) {
         let reports = if term.is_some() { self.survey.ask_all().await } else { BTreeMap::new() };
         let voters = || reports.iter().filter(|(_, report)| report.voter);

@@ -7,7 +7,7 @@
 //! | `startup` | starts openraft, and gives each part what it uses |
 //! | `restore` | makes a one-member cluster from a snapshot, an archive or a surviving replica |
 //! | `migrate` | converts a data directory of format 0 |
-//! | `formation` | bootstraps the cluster, once |
+//! | `bootstrap` | bootstraps the cluster, once |
 //! | `peer_service` | the gRPC service for the other replicas |
 //! | `handle` | [`Node`], the public API |
 

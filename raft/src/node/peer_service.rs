@@ -24,14 +24,14 @@ use crate::request::Proposed;
 use crate::snapshot::verify;
 use crate::types::{SnapshotFile, SnapshotMeta};
 
-/// Answers the other replicas.
+/// The gRPC service for peer RPCs.
 #[derive(Clone)]
 pub struct PeerService {
     /// This pointer is weak, because a connection that a peer keeps open must not keep a stopped replica's files open.
     replica: Weak<Replica>,
 }
 
-/// The most time that a forwarded request may take, whatever it asks for.
+/// The upper bound on the timeout of a forwarded request.
 const TIMEOUT_MAX: Duration = Duration::from_mins(5);
 
 fn running(replica: &Replica) -> &Running {
@@ -74,8 +74,8 @@ impl PeerService {
         Ok(replica)
     }
 
-    /// Writes a snapshot to a file and checks it. A snapshot of a newer build is a failure of this replica, which
-    /// cannot follow its cluster any more.
+    /// Writes a snapshot to a file and checks it. A snapshot of a newer build is fatal, because this replica can no
+    /// longer follow its cluster.
     async fn receive(
         replica: &Replica,
         head: &pb::SnapshotHead,
@@ -166,8 +166,8 @@ impl pb::peer_server::Peer for PeerService {
         let (millis, progress) = (request.leader_ms, request.progress);
         let request = wire::append_request_of(request)?;
         let leader_time = LeaderTime { term: request.vote.leader_id.term, millis, received };
-        // If the disk is slow, the leader gives up an append and sends it again while openraft is still working on the
-        // first. So a task of its own brings the first one to its end, and the next one waits for that.
+        // If the disk is slow, the leader times out an append and resends it while openraft still handles the first. So
+        // the first runs to completion in its own task, and the next one waits for it.
         let appending = replica.appending.clone().lock_owned().await;
         // It may have stopped meanwhile.
         self.replica()?;
@@ -304,8 +304,8 @@ impl pb::peer_server::Peer for PeerService {
             return Err(Status::failed_precondition("this replica is stopping"));
         }
         let resigned = wire::vote_of(request.resigned)?.leader_id;
-        // Only the leader that has resigned releases this replica from its promise. It must not answer another leader
-        // between this look and the election.
+        // Only the leader that has stepped down can release this replica from its lease. The replica must not respond
+        // to another leader between this check and the election.
         let _appending = replica.appending.lock().await;
         let followed = running.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
         if followed.map_err(|error| Status::unavailable(error.to_string()))? != resigned {

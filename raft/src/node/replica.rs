@@ -31,7 +31,7 @@ use crate::time::leader_clock::wall_clock;
 use crate::time::wall_clock::WallClock;
 use crate::types::{NodeId, Raft, StoredMembership};
 
-/// A replica. The handle, the peers' service and the formation share it.
+/// A replica's state, shared by the handle, the peer service and the bootstrap task.
 pub(crate) struct Replica {
     pub(crate) config: NodeConfig,
     pub(crate) identity: Identity,
@@ -57,7 +57,7 @@ pub(crate) struct Replica {
     pub(crate) clock: WallClock,
     /// Whether this replica had voted or stored an entry before it started.
     pub(crate) was_in_group: bool,
-    /// Held by the append that openraft is given, so that it gets one at a time.
+    /// Held while openraft handles an append, so that it gets one at a time.
     pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
     pub(crate) phase: watch::Sender<Phase>,
     /// The term in which this replica leads; see [`Leadership`](crate::election::Leadership).
@@ -160,7 +160,7 @@ impl Replica {
         self.running.get()
     }
 
-    /// What this replica waits for while it belongs to no cluster.
+    /// Why this replica is not a cluster member yet.
     pub(crate) fn not_ready(&self) -> String {
         match &*self.phase.borrow() {
             Phase::Forming { why } | Phase::Outside { why } => why.clone(),
@@ -191,7 +191,7 @@ impl Replica {
         }
     }
 
-    /// Returns the state machine once.
+    /// Only the first call returns `Some`.
     pub(crate) fn take_machine(&self) -> Option<StateMachine> {
         self.machine.lock().take()
     }

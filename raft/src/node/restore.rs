@@ -28,7 +28,7 @@ use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership
 /// For `SnapshotDir::keep`: no leader sends snapshots during a restore, so none waits to be installed.
 const NOTHING_WAITS: Option<u64> = Some(u64::MAX);
 
-/// What a restore from a snapshot writes to a data directory.
+/// The files that a restore from a snapshot writes to a data directory.
 const WRITTEN: [&str; 7] = ["identity", "group", "former", "log", "log-used", "ledger", "snapshots"];
 
 /// The data directory of one surviving replica, opened for recovery.
@@ -39,7 +39,7 @@ pub struct Remains {
     log: LogStore,
     store: Arc<Store>,
     snapshots: Arc<SnapshotDir>,
-    /// Whether the old cluster is known to have had nothing else.
+    /// Whether this data is known to include every write of the old cluster.
     is_whole: bool,
     _lock: DirLock,
 }
@@ -59,9 +59,9 @@ pub struct Summary {
     pub term: u64,
     /// The last entry applied to the ledger. Later ones are applied when the new Raft cluster is created.
     pub applied: u64,
-    /// The ledger's revision there.
+    /// The ledger's revision at `applied`.
     pub revision: Revision,
-    /// The ledger's time there, in milliseconds since 1970.
+    /// The ledger's time at `applied`, in milliseconds since the Unix epoch.
     pub time: Millis,
 }
 
@@ -121,12 +121,12 @@ impl Remains {
         })
     }
 
-    /// The same, for data that lacks nothing: the ledger keeps its revision, and its history gets no gap.
+    /// Declares that no write is missing: the ledger keeps its revision, and its history gets no gap.
     pub(super) fn without_loss(self) -> Remains {
         Remains { is_whole: true, ..self }
     }
 
-    /// What the directory has now.
+    /// Summarizes the directory's current contents.
     pub fn summary(&self) -> Result<Summary, Error> {
         let applied = self.position()?.applied;
         let clock = self.store.read(|ledger| ledger.tables().clock());
@@ -163,7 +163,7 @@ impl Remains {
         let mut former = Former::load(&self.data_dir)?;
         former.0.extend(members.nodes().map(|(node, _)| *node));
         let identity = Identity::new(&self.name);
-        // From here on the replica cannot talk to its previous cluster. It would do harm there with what comes next.
+        // From here on the replica cannot talk to its previous cluster, which the following steps would corrupt.
         ClusterRecord::new(BTreeMap::new()).store(&self.data_dir)?;
         identity.store(&self.data_dir)?;
         former.store(&self.data_dir)?;
@@ -236,7 +236,8 @@ impl Remains {
     }
 }
 
-/// Marks a directory as being restored. What an unfinished restore has left goes, since it may be of another snapshot.
+/// Marks a directory as being restored. Leftovers of an unfinished restore are removed, because they may come from
+/// another snapshot.
 fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
     let is_repeated = Marker::Restoring.read(data_dir)?.is_some();
     for path in WRITTEN.iter().map(|name| data_dir.join(name)).filter(|path| path.exists()) {
@@ -250,7 +251,7 @@ fn begin_restoring(data_dir: &Path) -> Result<(), Error> {
     Marker::Restoring.write(data_dir, "").map_err(Error::io("write", data_dir))
 }
 
-/// Where a member was. It is found by its name, because an interrupted restore has changed its id.
+/// Looks the member up by name, because an interrupted restore has changed its ID.
 fn address_of(members: &Membership, name: &str) -> Result<String, Error> {
     let own = members.nodes().find(|(_, member)| member.name == name).map(|(_, member)| member.address.clone());
     own.ok_or_else(|| Error::Config {

@@ -10,7 +10,6 @@ use crate::request::read_index::ReadIndex;
 use crate::request::{GroupCommit, Proposer};
 use crate::types::Raft;
 
-/// The parts of a replica that work only while it belongs to a cluster.
 pub(crate) struct Running {
     pub(crate) raft: Raft,
     pub(crate) members: Members,

@@ -25,10 +25,9 @@ use crate::time::leader_lease::LeaderLease;
 use crate::types::Raft;
 
 impl Replica {
-    /// Makes this replica take part in a cluster that is on its disk already. The caller holds the lock of `group`.
+    /// Starts Raft for a cluster whose record is already on disk. The caller holds the lock of `cluster_record`.
     ///
-    /// A formation that is begun again may call this again with another cluster id. Only the id in messages changes
-    /// then.
+    /// A restarted bootstrap may call this again with another cluster ID. Only the ID in messages changes then.
     pub(crate) async fn begin(&self, group: &ClusterRecord) -> Result<(), Error> {
         self.peers.set_cluster(group.cluster);
         let Some(machine) = self.take_machine() else { return Ok(()) };
@@ -65,7 +64,7 @@ impl Replica {
     }
 }
 
-/// Makes the parts around openraft and spawns their tasks.
+/// Builds the components around openraft and spawns their tasks.
 struct Startup<'a> {
     replica: &'a Replica,
     raft: Raft,
@@ -343,8 +342,8 @@ fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Error> {
     let config = openraft::Config {
         cluster_name: config.name.clone(),
         heartbeat_interval: millis(timings.heartbeat),
-        // `PreVote` decides when this replica stands. openraft only uses the maximum, as the time for which it votes
-        // for nobody after it heard of a leader.
+        // `PreVote` decides when to start an election. openraft uses only the maximum, as the time for which it rejects
+        // votes after contact with a leader.
         enable_elect: false,
         election_timeout_min: election_min,
         election_timeout_max: election_min + 1,

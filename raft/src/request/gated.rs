@@ -5,10 +5,10 @@ use std::sync::Arc;
 use holdfast_statemachine::rules::{self, Rules};
 use holdfast_statemachine::{Command, Outcome, Rejection};
 
-/// The commands of a proposal that the current cluster version does not support yet: their places among all commands,
-/// ascending, and the ledger's refusal of each.
+/// The commands of a proposal that the current cluster version does not support yet: their positions, ascending, and
+/// the rejection of each.
 ///
-/// They are refused before they get an entry, because a member whose build does not know them could not read that
+/// They are rejected before they enter the log, because a member whose build does not know them could not read that
 /// entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct GatedCommands(Vec<(usize, Rejection)>);
@@ -24,7 +24,7 @@ impl GatedCommands {
         self.0.is_empty()
     }
 
-    /// The other commands of the proposal.
+    /// Returns the proposal without the gated commands.
     pub(crate) fn remove_from(&self, mut commands: Arc<Vec<Command>>) -> Arc<Vec<Command>> {
         if !self.is_empty() {
             let is_gated = |at: usize| self.0.iter().any(|(gated, _)| *gated == at);
@@ -34,8 +34,7 @@ impl GatedCommands {
         commands
     }
 
-    /// Puts the refusals among the outcomes of the other commands, so that each command has its outcome at its own
-    /// place.
+    /// Inserts the rejections among the other commands' outcomes, so that each outcome is at its command's position.
     pub(crate) fn insert_into(self, outcomes: &mut Vec<Result<Outcome, Rejection>>) {
         for (at, refused) in self.0 {
             outcomes.insert(at.min(outcomes.len()), Err(refused));
@@ -51,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_takes_its_place_among_the_outcomes() {
+    fn rejections_keep_their_position_among_the_outcomes() {
         let command = |node: &str| {
             let action = Action::Undrain(Undrain { node: node.into() });
             Command { source: Source::Api, only_in_term: None, action }

@@ -20,7 +20,7 @@ use crate::telemetry::Traces;
 use crate::time::leader_clock::{BELIEVED_LEAD, LeaderClock, entries_behind, wall_clock};
 use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
 
-/// The least time between two attempts in a term to have the wall clock confirmed. Commands wait for each of them.
+/// The minimum interval between two attempts in a term to confirm the wall clock. Each attempt delays commands.
 const CONFIRM_EVERY: Duration = Duration::from_secs(10);
 
 /// Returns the wall clock's time if a majority of voters confirm it.
@@ -37,24 +37,23 @@ pub struct Proposed {
     pub outcomes: Vec<Result<Outcome, Rejection>>,
 }
 
-/// Where callers hand in their commands.
+/// The leader's proposal queue.
 #[derive(Debug)]
 pub(crate) struct GroupCommit {
     queue: mpsc::UnboundedSender<Caller>,
     limits: Limits,
     waiting: Arc<Waiting>,
-    /// How many callers have no answer yet.
+    /// The number of callers that are waiting for a result.
     unanswered: watch::Sender<usize>,
 }
 
-/// The commands that wait for a place in an entry.
+/// The number and total size of the queued commands.
 #[derive(Debug, Default)]
 struct Waiting {
     commands: AtomicUsize,
     bytes: AtomicUsize,
 }
 
-/// A caller and its commands.
 struct Caller {
     commands: Arc<Vec<Command>>,
     bytes: usize,
@@ -65,8 +64,8 @@ struct Caller {
     reply: oneshot::Sender<Result<Proposed, ProposeError>>,
 }
 
-/// Decides whether commands that wait are proposed or given up. The batcher and the caller both make a claim, and the
-/// first one counts. So a caller that gives up knows for certain whether its commands were proposed.
+/// Decides whether queued commands are proposed or abandoned. The batcher and the caller both try to claim them, and
+/// the first one wins. So a caller that times out knows for certain whether its commands were proposed.
 #[derive(Debug, Default)]
 struct Claim(AtomicU8);
 
@@ -133,7 +132,7 @@ impl GroupCommit {
         }
     }
 
-    /// Waits until every caller has its answer, or until the deadline.
+    /// Waits until every caller has its result, or until the deadline.
     pub(crate) async fn drain(&self, deadline: Instant) {
         let mut unanswered = self.unanswered.subscribe();
         drop(tokio::time::timeout_at(deadline.into(), unanswered.wait_for(|callers| *callers == 0)).await);
@@ -152,7 +151,7 @@ impl GroupCommit {
     }
 }
 
-/// Counts a caller until it has its answer or gives up.
+/// Counts a caller until it has its result or is cancelled.
 struct Unanswered<'a>(&'a watch::Sender<usize>);
 
 impl Unanswered<'_> {
@@ -184,7 +183,7 @@ struct InFlight {
     logged: Arc<AtomicBool>,
 }
 
-/// Puts the commands of the callers in the queue into entries.
+/// Batches the queued commands into entries.
 struct Batcher {
     raft: Raft,
     store: Arc<Store>,
@@ -236,7 +235,7 @@ impl Batcher {
 
     /// Proposes one entry with the commands of `first` and of as many other callers as fit.
     async fn submit(&mut self, first: Caller) {
-        // This may wait, so it precedes the look at the callers' deadlines.
+        // This may wait, so it comes before the check of the callers' deadlines.
         self.check_clock().await;
         let callers = self.gather(first);
         let Some(term) = *self.leadership.borrow() else {
@@ -268,7 +267,7 @@ impl Batcher {
         self.clock.now(term, || self.store.read(|ledger| ledger.tables().clock().time))
     }
 
-    /// Asks the voters about a wall clock that is too far ahead to be believed, as it is after a long downtime.
+    /// Asks the voters to confirm a wall clock that is too far ahead to be trusted, as it is after a long downtime.
     async fn check_clock(&mut self) {
         let Some(term) = *self.leadership.borrow() else { return };
         let has_asked = self.asked.is_some_and(|(asked, at)| asked == term && at.elapsed() < CONFIRM_EVERY);
@@ -300,7 +299,7 @@ impl Batcher {
         }
     }
 
-    /// Takes callers from the queue, `first` before all, until the entry is full or the queue is empty.
+    /// Dequeues proposals, starting with `first`, until the entry is full or the queue is empty.
     fn gather(&mut self, first: Caller) -> Vec<Caller> {
         let ((mut commands, mut bytes), now) = ((0, 0), Instant::now());
         let mut callers = Vec::new();

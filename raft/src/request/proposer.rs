@@ -23,7 +23,6 @@ use crate::telemetry::in_current_trace;
 use crate::time::deadline::pause_before_retry;
 use crate::types::{Member, NodeId};
 
-/// Proposes commands on any replica.
 pub(crate) struct Proposer {
     pub(crate) node: NodeId,
     pub(crate) group_commit: Arc<GroupCommit>,
@@ -40,8 +39,8 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Has the leader, whichever replica it is, put these commands into one entry. A call that may have reached the
-    /// leader is never repeated.
+    /// Proposes these commands as part of one entry, on the leader. A call that may have reached the leader is never
+    /// retried.
     pub(crate) async fn propose(&self, commands: Vec<Command>, deadline: Instant) -> Result<Proposed, ProposeError> {
         let gated = self.gated(&commands, deadline).await?;
         let mut proposed = self.propose_ungated(gated.remove_from(Arc::new(commands)), deadline).await?;
@@ -49,7 +48,7 @@ impl Proposer {
         Ok(proposed)
     }
 
-    /// The same, but only if this replica leads.
+    /// Fails unless this replica is the leader.
     pub(crate) async fn propose_here(
         &self,
         commands: Vec<Command>,
@@ -59,7 +58,7 @@ impl Proposer {
         self.propose_encoded(Arc::new(commands), bytes, deadline).await
     }
 
-    /// The same for commands whose encoding is `bytes` long.
+    /// As `propose_as_leader`, for commands whose encoding is `bytes` long.
     pub(crate) async fn propose_encoded(
         &self,
         commands: Arc<Vec<Command>>,
@@ -98,7 +97,7 @@ impl Proposer {
         let encoded = self.encode(&commands)?;
         // A replica that finds no leader for longer than elections take may be cut off. Its client then asks another one.
         let pauses_end = deadline.min(Instant::now() + self.timings.election_max * 4);
-        // The leader that the last replica asked has named.
+        // The leader named by the last replica that was contacted.
         let mut hint = None;
         loop {
             let (node, member) = match self.propose_encoded(commands.clone(), encoded.len(), deadline).await {
@@ -145,8 +144,8 @@ impl Proposer {
         if has_time { Ok(()) } else { Err(ProposeError::Deadline { why: why.to_owned() }) }
     }
 
-    /// Forwards commands to the leader. The deadline is sent as a time of the leader's own clock, so the leader refuses
-    /// commands that were on their way for too long.
+    /// The deadline is sent as a time on the leader's own clock, so the leader rejects commands that were delayed in
+    /// transit.
     async fn forward(
         &self,
         node: NodeId,
@@ -166,7 +165,7 @@ impl Proposer {
             term: leader_time.term,
             deadline_ms: leader_time.at(deadline),
         };
-        // The leader keeps the deadline itself. Its answer needs a moment more.
+        // The leader enforces the deadline itself. Its response needs a moment longer.
         let timeout = deadline + self.timings.heartbeat / 4;
         let unknown = |why: String| ProposeError::Unknown { why };
         let answer = match tokio::time::timeout_at(timeout.into(), client.propose(in_current_trace(request))).await {

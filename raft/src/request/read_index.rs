@@ -20,7 +20,6 @@ use crate::storage::applied::Applied;
 use crate::time::deadline::{millis, pause_before_retry};
 use crate::types::{Member, NodeId, Raft};
 
-/// Where readers ask for a read index.
 #[derive(Debug)]
 pub(crate) struct ReadIndex {
     queue: mpsc::UnboundedSender<Reader>,
@@ -56,7 +55,7 @@ struct Reader {
 }
 
 impl ReadIndex {
-    /// The second value is the task that holds the rounds. The caller spawns it.
+    /// The second value is the task that runs the rounds. The caller spawns it.
     pub(crate) fn new(
         rounds: Rounds,
         applied: watch::Receiver<Applied>,
@@ -66,7 +65,7 @@ impl ReadIndex {
         (ReadIndex { queue, applied, heartbeat }, rounds.run(incoming))
     }
 
-    /// Waits until the ledger here has all that was committed before the call.
+    /// Waits until the local ledger has everything committed before the call.
     pub(crate) async fn wait(&self, deadline: Instant) -> Result<(), ReadError> {
         let index = self.confirm(deadline).await?;
         let mut applied = self.applied.clone();
@@ -96,7 +95,7 @@ impl ReadIndex {
     }
 }
 
-/// Holds the rounds: as leader by asking a quorum, else by asking the leader.
+/// Obtains read indexes: from a quorum on the leader, and from the leader on a follower.
 pub(crate) struct Rounds {
     pub(crate) raft: Raft,
     pub(crate) leadership: Arc<Leadership>,

@@ -13,10 +13,10 @@ use crate::storage::applied::Applied;
 use crate::storage::disk::Watermark;
 use crate::time::leader_clock::{BELIEVED_LEAD, wall_clock};
 
-/// The least time between two attempts to apply what is due. An entry may not do it at once, because the leader's clock
-/// may be a little behind the ledger's.
+/// The minimum interval between two attempts to apply expired deadlines. The first may have no effect, because the
+/// leader's clock may be slightly behind the ledger's.
 const RETRY: Duration = Duration::from_millis(10);
-/// The most time between two looks at the clock, because the wall clock may be set.
+/// The maximum interval between two checks of the clock, because the wall clock may be stepped.
 const LOOK_AGAIN: Duration = Duration::from_mins(1);
 
 /// Proposes empty entries while this replica leads, whenever something in the ledger is due.
@@ -37,13 +37,14 @@ impl Timers {
             let Ok(current) = term.wait_for(Option::is_some).await.map(|term| *term) else { return };
             self.applied.mark_unchanged();
             let (due, time) = self.store.read(|ledger| (ledger.next_deadline(), ledger.tables().clock().time));
-            // The time of an idle ledger has to go on, too. Otherwise the next entry would find it further behind than
+            // The time of an idle ledger must advance too. Otherwise the next entry would find it further behind than
             // one entry can move it.
             let tick = (time > 0).then(|| time.saturating_add(TIME_STEP_MAX / 2));
             let due = due.into_iter().chain(tick).min();
             let wait = due.map(|due| Duration::from_millis(due.saturating_sub(self.applied.borrow().now())));
             let has_room = self.watermark.admit(&[]).is_ok();
-            // After a long downtime, only a proposal has the wall clock confirmed, and so shows what is due.
+            // After a long downtime, only a proposal gets the wall clock confirmed, and so reveals which deadlines have
+            // expired.
             let is_new_term = std::mem::replace(&mut last_term, current) != current;
             let is_far_behind = time > 0 && wall_clock().saturating_sub(time) > BELIEVED_LEAD;
             let wait = if self.store.has_trim_backlog() { Some(Duration::ZERO) } else { wait };

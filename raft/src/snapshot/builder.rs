@@ -53,7 +53,7 @@ impl SnapshotBuilder {
         }
     }
 
-    /// The newest snapshot that openraft knows of, or one of nothing.
+    /// The newest snapshot that openraft knows of, or an empty one.
     fn newest_installed(&self) -> (SnapshotMeta, SnapshotFile) {
         // openraft does not know of a snapshot that was received and is not installed yet.
         let position = Position::decode(self.store.position().as_deref()).ok();
@@ -64,9 +64,9 @@ impl SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    /// Returns the newest snapshot if another one cannot be taken, and never an error. openraft 0.9.25 stops for good
-    /// if this call fails (`sm::Worker::build_snapshot`), and it ignores a snapshot that is not newer than the one it
-    /// knows (`Engine::finish_building_snapshot`).
+    /// Returns the newest snapshot if another one cannot be taken, and never an error. openraft 0.9.25 stops
+    /// permanently if this call fails (`sm::Worker::build_snapshot`), and it ignores a snapshot that is not newer than
+    /// the one it knows (`Engine::finish_building_snapshot`).
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let builder = self.clone();
         let built = tokio::task::spawn_blocking(move || builder.build()).await;

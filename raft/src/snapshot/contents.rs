@@ -8,18 +8,18 @@ use serde::Serialize;
 use super::directory::{meta_of, read_verified};
 use crate::error::Error;
 
-/// What a snapshot file has.
+/// A summary of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Contents {
     /// The index of its last entry.
     pub index: u64,
-    /// The ledger's revision there.
+    /// The ledger's revision at that entry.
     pub revision: Revision,
     /// The digest of the rows, in hexadecimal.
     pub digest: String,
-    /// How many rows there are.
+    /// The number of rows.
     pub rows: u64,
-    /// How many changes the history has.
+    /// The number of changes in the history.
     pub changes: u64,
     /// The cluster version.
     pub rules: Rules,
@@ -30,7 +30,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Reads a whole file, and refuses it if any byte is not as it was written.
+    /// Reads and verifies a whole snapshot file.
     pub fn read(file: &Path) -> Result<Contents, Error> {
         let info = read_verified(file, &file.display().to_string())?;
         let position = meta_of(&info)?;

@@ -13,27 +13,26 @@ use crate::storage::data_dir::sync_parent;
 use crate::storage::disk::DataDisk;
 use crate::types::{SnapshotFile, SnapshotMeta};
 
-/// The snapshot files of a replica. A file gets its final name only when it is whole and synced.
+/// The snapshot files of a replica. A file gets its final name only when it is complete and synced.
 #[derive(Debug)]
 pub(crate) struct SnapshotDir {
     dir: PathBuf,
     keep: usize,
-    /// Tasks of the runtime read this, so it is never locked while the disk works.
+    /// Async tasks read this, so it is never locked during disk I/O.
     newest: Mutex<Option<(SnapshotMeta, SnapshotFile)>>,
     /// Locked while files get their final names or are removed.
     keeping: Mutex<()>,
     next_part: AtomicU64,
 }
 
-/// The file extension of a snapshot that is whole and synced.
 const WHOLE: &str = "snapshot";
-/// That of a snapshot that is being written or received.
+/// Marks a snapshot that is being written or received.
 const PART: &str = "part";
-/// That of a broken snapshot, which is kept for an investigation.
+/// Marks a corrupt snapshot, which is kept for investigation.
 const BROKEN: &str = "bad";
 
 impl SnapshotDir {
-    /// Opens the directory and finds the newest snapshot that is sound. Broken ones are set aside, and files that a
+    /// Opens the directory and finds the newest snapshot that is intact. Corrupt ones are set aside, and files that a
     /// crash left unfinished are removed. A snapshot of a newer build is an error and stays as it is.
     pub(crate) fn open(dir: &Path, keep: usize) -> Result<SnapshotDir, Error> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
@@ -54,7 +53,6 @@ impl SnapshotDir {
         Ok(SnapshotDir { dir: dir.to_owned(), keep, newest, keeping, next_part: AtomicU64::new(0) })
     }
 
-    /// The newest snapshot.
     pub(crate) fn newest(&self) -> Option<(SnapshotMeta, SnapshotFile)> {
         self.newest.lock().clone()
     }
@@ -73,8 +71,8 @@ impl SnapshotDir {
         SnapshotFile { path: self.dir.join(format!("{number}.{PART}")) }
     }
 
-    /// Gives a whole and synced file its final name. Removes the oldest snapshots if there are too many, and all broken
-    /// ones but the newest. The file becomes the newest snapshot unless that one has more entries.
+    /// Gives a complete, synced file its final name. Removes the oldest snapshots if there are too many, and all
+    /// corrupt ones but the newest. The file becomes the newest snapshot unless that one has more entries.
     ///
     /// `applied` is the last index that the ledger has applied. A snapshot beyond it is never removed, because it may
     /// be waiting to be installed. A previous leader and a new one can each send one at the same time.
@@ -118,7 +116,7 @@ impl SnapshotDir {
     }
 }
 
-/// Reads all of a snapshot file, checks it, and returns what it holds. `place` names the file in errors.
+/// Verifies a whole snapshot file, and returns its metadata. `place` names the file in errors.
 pub(crate) fn verify(path: &Path, place: &str) -> Result<SnapshotMeta, Error> {
     meta_of(&read_verified(path, place)?)
 }
@@ -136,7 +134,7 @@ pub(super) fn read_verified(path: &Path, place: &str) -> Result<SnapshotInfo, Er
 
 /// Reads a snapshot again that its receiver refused, and sets the file aside if it is broken.
 ///
-/// `SnapshotDir::newest` still returns that snapshot until another one is taken. openraft 0.9.25 stops for good if a
+/// `SnapshotDir::newest` still returns that snapshot until another one is taken. openraft 0.9.25 stops permanently if a
 /// leader has no snapshot to send (`ReplicationCore::stream_snapshot`), but not if the snapshot's file cannot be
 /// opened.
 pub(crate) fn set_aside_if_broken(file: &SnapshotFile) -> Result<(), Error> {
@@ -153,7 +151,7 @@ fn set_aside(path: &Path, why: &dyn std::fmt::Display) -> Result<(), Error> {
     std::fs::rename(path, path.with_added_extension(BROKEN)).map_err(Error::io("rename", path))
 }
 
-/// What a snapshot holds, in openraft's terms. The snapshots' ids sort by last index.
+/// Converts a snapshot's metadata to openraft's type. Snapshot IDs sort by last index.
 pub(crate) fn meta_of(info: &SnapshotInfo) -> Result<SnapshotMeta, Error> {
     let position = Position::decode(info.meta.position.as_deref())?;
     let last = position.applied;

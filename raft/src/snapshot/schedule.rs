@@ -13,13 +13,13 @@ use crate::storage::applied::Applied;
 use crate::storage::disk::DataDisk;
 use crate::types::{NodeId, Raft};
 
-/// A snapshot that was asked for and is not there after this long is asked for again, because it may have failed.
+/// A snapshot that has not appeared this long after it was triggered may have failed, and is triggered again.
 const RETRY_FAILED: Duration = Duration::from_mins(5);
-/// The same if the newest snapshot was set aside as broken or is older than the log, and a replica may be waiting for
-/// another.
+/// The retry interval if the newest snapshot was set aside as corrupt or is older than the log, because a replica may
+/// be waiting for another.
 const RETRY_MISSING: Duration = Duration::from_secs(2);
 
-/// What a schedule of snapshots looks at.
+/// The components that the snapshot schedule reads.
 pub(crate) struct ScheduleInputs {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -34,9 +34,9 @@ pub(crate) struct ScheduleInputs {
 pub(crate) struct SnapshotSchedule {
     inputs: ScheduleInputs,
     policy: SnapshotPolicy,
-    /// Half of this stays free beside a snapshot, in bytes.
+    /// Half of this must stay free after a snapshot, in bytes.
     disk_watermark: u64,
-    /// The index applied and the bytes of log when the last snapshot was asked for.
+    /// The applied index and the log's byte counter when the last snapshot was triggered.
     asked: (Option<u64>, u64),
     asked_at: Instant,
 }
@@ -66,7 +66,7 @@ impl SnapshotSchedule {
         if (due || has_failed || is_missing) && self.inputs.snapshots.has_room(&self.inputs.disk, self.disk_watermark) {
             self.asked = (Some(applied), bytes);
             self.asked_at = Instant::now();
-            // This fails only after openraft has stopped, which `Leadership::watch` reports.
+            // This fails only after openraft has stopped, which `Leadership::track_term` reports.
             drop(self.inputs.raft.trigger().snapshot().await);
         }
     }
@@ -74,7 +74,7 @@ impl SnapshotSchedule {
     /// Purges the log that the snapshots replace. What stays:
     /// - `keep_entries` entries before the end of the newest snapshot;
     /// - what follows the oldest snapshot, if there are several;
-    /// - what follows a snapshot that is on its way to another replica, and what a replica still lacks that catches up
+    /// - what follows a snapshot that is being sent to another replica, and what a replica still lacks that catches up
     ///   after one. It would otherwise need another snapshot, again and again. This ends when this disk runs full.
     pub(crate) async fn purge_log(&self) {
         let ScheduleInputs { raft, log, snapshots, transfers, .. } = &self.inputs;
@@ -91,7 +91,7 @@ impl SnapshotSchedule {
         let bounds = [Some(kept), snapshots.oldest_index(), needed.filter(|_| has_room)];
         let upto = bounds.into_iter().flatten().min().unwrap_or(0);
         if upto > 0 && log.purged().is_none_or(|purged| purged.index < upto) {
-            // This fails only after openraft has stopped, which `Leadership::watch` reports.
+            // This fails only after openraft has stopped, which `Leadership::track_term` reports.
             drop(raft.trigger().purge_log(upto).await);
         }
     }

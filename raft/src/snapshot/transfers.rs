@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 use crate::types::NodeId;
 
-/// How long the log is kept for a replica that has received a snapshot and comes no closer to the end of the log. Over a
-/// slow link a single append may take most of this.
+/// How long the log is kept for a replica that has received a snapshot and whose lag does not shrink. Over a slow link
+/// a single append may take most of this.
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// The newest transfer to each replica.
@@ -21,7 +21,7 @@ pub(crate) struct Transfers {
 
 #[derive(Debug)]
 struct Transfer {
-    /// Counts all transfers, so that the end of an earlier one does not end this one.
+    /// A sequence number, so that the end of an earlier transfer does not end this one.
     number: u64,
     /// The replica has the log up to this index, or will have it once the snapshot is installed.
     reached: u64,
@@ -29,7 +29,7 @@ struct Transfer {
     ended: Option<Closest>,
 }
 
-/// The fewest entries that a replica has lacked so far.
+/// The smallest lag that a replica has reached, in entries, and when.
 #[derive(Debug)]
 struct Closest {
     missing: u64,
@@ -45,7 +45,6 @@ pub(crate) struct InProgress<'a> {
 }
 
 impl Transfers {
-    /// Begins to send a snapshot to a replica.
     pub(crate) fn begin(&self, to: NodeId, last_index: u64) -> InProgress<'_> {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
         self.all.lock().insert(to, Transfer { number, reached: last_index, ended: None });
@@ -54,9 +53,9 @@ impl Transfers {
 
     /// The index up to which no transfer needs the log.
     ///
-    /// The log is kept behind each snapshot that is being sent. After that it is kept for as long as the replica comes
-    /// closer to the end of the log, which is at `last_index`. This bounds the log: a replica that falls behind needs
-    /// another snapshot anyway. `matched` returns the last index that a replica is known to have.
+    /// The log is kept behind each snapshot that is being sent. After that it is kept for as long as the replica gains
+    /// on the end of the log, which is at `last_index`. This bounds the log: a replica that falls behind needs another
+    /// snapshot anyway. `matched` returns the last index that a replica is known to have.
     pub(crate) fn lowest_index(
         &self,
         last_index: u64,
@@ -111,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_former_transfer_does_not_end_the_new_one() {
+    fn the_end_of_a_previous_transfer_does_not_end_the_new_one() {
         let transfers = Transfers::default();
         let former = transfers.begin(2, 700);
         let _again = transfers.begin(2, 800);

@@ -73,22 +73,19 @@ impl StateMachine {
         StateMachine::new(Arc::new(opened.store), Arc::new(SnapshotDir::open(snapshots, 1)?))
     }
 
-    /// How far the ledger has applied the log, whenever that changes.
     pub(crate) fn applied(&self) -> watch::Receiver<Applied> {
         self.applier.lock().applied.subscribe()
     }
 
-    /// The digests of the ledger at some entries since the start.
     pub(crate) fn checkpoints(&self) -> Arc<Checkpoints> {
         self.applier.lock().checkpoints.clone()
     }
 
-    /// What it reports to. The other parts of its replica report to the same.
+    /// Shared with the other components of the replica.
     pub(crate) fn telemetry(&self) -> Arc<Telemetry> {
         self.applier.lock().telemetry.clone()
     }
 
-    /// The rows at the latest mark in the log.
     pub(crate) fn marks(&self) -> Arc<Marks> {
         self.applier.lock().marks.clone()
     }

@@ -9,10 +9,11 @@ use tokio::sync::watch;
 use crate::lifecycle::Lifecycle;
 use crate::storage::applied::Applied;
 
-/// The entries of this time become one batch. A replica that is killed meanwhile applies them again from its log.
+/// The entries applied within this time are flushed as one batch. A replica that is killed meanwhile applies them again
+/// from its log.
 const GATHERING: Duration = Duration::from_millis(50);
 
-/// Writes after every change of `applied`. A write that fails is a failure of the replica.
+/// Flushes after every change of `applied`. A failed write is fatal.
 pub(crate) async fn run(store: Arc<Store>, mut applied: watch::Receiver<Applied>, lifecycle: Lifecycle) {
     while applied.changed().await.is_ok() {
         tokio::time::sleep(GATHERING).await;

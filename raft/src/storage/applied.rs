@@ -44,7 +44,7 @@ pub fn applied_index(meta: &Meta) -> Option<u64> {
     Position::decode(meta.position.as_deref()).ok()?.applied.map(|id| id.index)
 }
 
-/// How far the ledger has applied the log, for those who wait for an entry.
+/// The ledger's progress through the log, as published to waiters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     /// The last entry applied.
@@ -55,13 +55,13 @@ pub(crate) struct Applied {
     pub(crate) rules: Rules,
     /// The ledger's time there, and when the entry was applied here. `None` until an entry was applied since the start.
     pub(crate) time: Option<(Millis, Instant)>,
-    /// The same for the last entry on which a leader stamped its time. Other entries say nothing about clocks.
+    /// As `time`, for the last entry with a leader's timestamp. Other entries say nothing about clocks.
     pub(crate) stamped: Option<(Millis, Instant)>,
 }
 
 impl Applied {
-    /// About the time that this replica would stamp on an entry if it led. The ledger's time goes on with the monotonic
-    /// clock since the last entry, and it is never behind the wall clock.
+    /// The approximate timestamp that this replica would give an entry as leader. The ledger's time advances with the
+    /// monotonic clock since the last entry, and is never behind a trusted wall clock.
     pub(crate) fn now(&self) -> Millis {
         let ledger = self.time.map_or(0, |(time, since)| {
             time.saturating_add(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))
@@ -69,7 +69,6 @@ impl Applied {
         trusted(wall_clock(), ledger)
     }
 
-    /// The index of the last entry applied.
     pub(crate) fn index(&self) -> Option<u64> {
         self.log_id.map(|id| id.index)
     }

@@ -28,32 +28,32 @@ const MOVE_REASONS: [MoveReason; 12] = [
     MoveReason::NodeExcluded,
 ];
 
-/// What a replica has counted and timed since its start. Histograms are in seconds.
+/// A replica's counters and histograms since startup. Histograms are in seconds.
 #[derive(Debug)]
 pub struct Metrics {
     /// Leaders whose first entry was applied here.
     pub leader_changes: Counter,
-    /// Proposals made here that have no answer yet.
+    /// Local proposals that have no result yet.
     pub proposals_pending: Gauge,
-    /// Those that ended in an error.
+    /// Local proposals that ended in an error.
     pub proposals_failed: Counter,
-    /// How long the others took.
+    /// The latency of successful local proposals.
     pub proposal: Histogram,
     /// Commands applied, whatever their outcome.
     pub commands_applied: Counter,
-    /// Those that a rule refused.
+    /// Commands that the ledger rejected.
     pub commands_refused: Counter,
     /// Readers that got no read index.
     pub read_indexes_failed: Counter,
-    /// From an append until it is synced.
+    /// The time from an append until it is synced.
     pub log_sync: Histogram,
-    /// Applying one entry.
+    /// The time to apply one entry.
     pub apply: Histogram,
-    /// Taking a snapshot.
+    /// The time to take a snapshot.
     pub snapshot_take: Histogram,
-    /// Sending one, until the receiver has installed it.
+    /// The time to send a snapshot, until the receiver has installed it.
     pub snapshot_send: Histogram,
-    /// Installing one.
+    /// The time to install a snapshot.
     pub snapshot_install: Histogram,
     /// Snapshots that could not be taken.
     pub snapshots_failed: Counter,
@@ -63,9 +63,9 @@ pub struct Metrics {
     pub rows_disputed: Gauge,
     /// This leader's own comparisons of rows that failed or left out a voter, since the last one that was complete.
     pub comparisons_failed: Gauge,
-    /// From sending an append until its answer, by `member`.
+    /// The round-trip time of an append, by `member`.
     pub peer_round_trip: Family<Label, Histogram>,
-    /// Egress addresses that came to a Node or left it, by `reason`.
+    /// Assignments and unassignments of egress IPs, by `reason`.
     pub moves: Family<Label, Counter>,
 }
 
@@ -109,7 +109,6 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Counts what an entry did.
     pub(crate) fn applied(&self, applied: &Applied, took: Duration) {
         self.apply.observe(took.as_secs_f64());
         self.commands_applied.inc_by(applied.outcomes.len() as u64);
@@ -125,7 +124,6 @@ impl Metrics {
         self.moves.get_or_create(&[("reason", format!("{why:?}"))]).inc_by(addresses);
     }
 
-    /// The round trips to the member of this name.
     pub(crate) fn round_trip(&self, member: &str) -> Histogram {
         self.peer_round_trip.get_or_create_owned(&[("member", member.to_owned())])
     }
@@ -137,14 +135,13 @@ impl Metrics {
     }
 }
 
-/// A proposal that is pending until it ends, or until its caller gives up.
+/// Counts a proposal as pending until it finishes or its caller is cancelled.
 pub(crate) struct Pending<'a> {
     metrics: &'a Metrics,
     since: Instant,
 }
 
 impl Pending<'_> {
-    /// Counts how it ended.
     pub(crate) fn end<T, E>(self, result: Result<T, E>) -> Result<T, E> {
         if result.is_ok() {
             self.metrics.proposal.observe(self.since.elapsed().as_secs_f64());

@@ -12,7 +12,7 @@ pub use metrics::Metrics;
 pub use traces::Traces;
 pub(crate) use traces::{TracedEntries, in_current_trace};
 
-/// What the parts of one replica report to.
+/// The metrics and traces that a replica's components share.
 #[derive(Debug, Default)]
 pub(crate) struct Telemetry {
     pub(crate) metrics: Metrics,

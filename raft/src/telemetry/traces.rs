@@ -12,15 +12,15 @@ use parking_lot::Mutex;
 use tonic::Request;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 
-/// How many traced entries are remembered, for those who follow the ledger's changes and are a little behind.
+/// The number of traced entries that are kept, for watchers of the ledger that lag slightly.
 const ENTRIES_MAX: usize = 1_024;
 
-/// The spans of some requests that are traced. There are none unless the process exports traces.
+/// The span contexts of traced requests. It is empty unless the process exports traces.
 #[derive(Clone, Debug, Default)]
 pub struct Traces(Vec<SpanContext>);
 
 impl Traces {
-    /// That of the request on which this task works, if it is sampled.
+    /// The trace of the current request, if it is sampled.
     pub(crate) fn current() -> Traces {
         Context::map_current(|context| {
             let span = context.span();
@@ -28,7 +28,6 @@ impl Traces {
         })
     }
 
-    /// All of these together.
     pub(crate) fn of_all<'a>(all: impl Iterator<Item = &'a Traces>) -> Traces {
         Traces(all.flat_map(|traces| &traces.0).cloned().collect())
     }
@@ -49,7 +48,7 @@ impl Traces {
 pub(crate) struct TracedEntries(Mutex<BTreeMap<u64, (Traces, Instant)>>);
 
 impl TracedEntries {
-    /// Notes an entry that is appended now. It may take the place of one that was never committed.
+    /// An appended entry may replace one that was never committed.
     pub(crate) fn appended(&self, index: u64, traces: &Traces) {
         let mut entries = self.0.lock();
         if traces.0.is_empty() {

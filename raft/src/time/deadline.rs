@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-/// A duration in whole milliseconds, as messages carry it.
+/// A duration in whole milliseconds, as sent in messages.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -6,9 +6,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use holdfast_statemachine::{Millis, Rules, TIME_STEP_MAX, rules};
 
-/// The clock of a leader. It shows the wall clock or the ledger's time, whichever is later. During a term the ledger's
-/// time goes on with the monotonic clock, so this clock neither runs backwards nor stands still, whatever the wall
-/// clock does.
+/// The leader's clock: the wall clock or the ledger's time, whichever is later. During a term the ledger's time
+/// advances with the monotonic clock, so this clock never stops or runs backwards, whatever the wall clock does.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderClock {
     /// The current term, the ledger's time when it began, and when that was.
@@ -45,9 +44,9 @@ impl LeaderClock {
 
 /// The wall clock or the ledger's time, whichever is later.
 ///
-/// A wall clock that is more than a week ahead of the ledger is not believed. It would expire at once what is to last
-/// for a month, and no later entry could take that back. Until the voters confirm it (`wall_clock`), the ledger's time
-/// goes on at its own pace, and `status` shows by how much the clocks differ.
+/// A wall clock that is more than a week ahead of the ledger is not trusted. It would expire at once what should last a
+/// month, and no later entry could undo that. Until the voters confirm it (`wall_clock`), the ledger's time advances
+/// with the monotonic clock, and `status` shows by how much the clocks differ.
 pub(crate) fn trusted(wall: Millis, ledger: Millis) -> Millis {
     let farthest = if ledger == 0 { Millis::MAX } else { ledger.saturating_add(BELIEVED_LEAD) };
     if wall > farthest { ledger } else { wall.max(ledger) }
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_follows_the_wall_clock_but_never_back() {
+    fn the_leader_clock_follows_the_wall_clock_and_is_monotonic() {
         let (mut clock, start) = (LeaderClock::default(), Instant::now());
         let later = |ms| start + Duration::from_millis(ms);
         assert_eq!(clock.at(1, || 5_000, start, 9_000), 9_000);
@@ -87,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_ten_years_ahead_is_not_believed() {
+    fn a_clock_ten_years_ahead_is_not_trusted() {
         let (day, years) = (24 * TIME_STEP_MAX, 3_650 * 24 * TIME_STEP_MAX);
         assert_eq!(trusted(years, 0), years, "the first entry of a group");
         assert_eq!(trusted(day + 7 * day, day), 8 * day);
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ledger_ahead_of_the_wall_clock_goes_on_at_its_own_pace() {
+    fn a_ledger_ahead_of_the_wall_clock_advances_with_the_monotonic_clock() {
         let (mut clock, start) = (LeaderClock::default(), Instant::now());
         assert_eq!(clock.at(7, || 50_000, start, 1_000), 50_000);
         assert_eq!(clock.at(7, || 50_000, start + Duration::from_millis(250), 1_250), 50_250);

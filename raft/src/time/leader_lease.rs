@@ -12,66 +12,65 @@ use parking_lot::Mutex;
 
 use crate::types::{Membership, NodeId};
 
-/// What a leader knows of those who follow it.
+/// The leader's record of its followers' acknowledgements.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderLease {
-    /// The newest append that each replica answered: its term, and when it was sent.
+    /// The newest append that each replica acknowledged: its term, and when it was sent.
     newest: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
-    /// What the clock of each replica showed when it last answered; see `LeaderContact::clock`.
+    /// Each replica's process clock in its last response; see `LeaderContact::clock`.
     clocks: Mutex<BTreeMap<NodeId, u64>>,
-    /// The term in which this replica fell silent, and until when.
+    /// The term in which appends are paused, and the end of the pause.
     silent: Mutex<Option<(u64, Instant)>>,
     /// The newest term whose lease this replica has given up. The first term is 1.
     given_up: AtomicU64,
 }
 
 impl LeaderLease {
-    /// No answer counts for this term or an earlier one any more. This replica calls it before it helps another one to
-    /// be elected, because the quorum of its lease includes itself and that other one.
+    /// Ignores all acknowledgements for this term and earlier ones. This replica calls it before it helps to elect
+    /// another, because the quorum of its lease includes itself and that other replica.
     pub(crate) fn give_up(&self, term: u64) {
         self.given_up.fetch_max(term, Ordering::AcqRel);
     }
 
-    /// Sends no appends of this term until this time.
+    /// Sends no appends of this term before `until`.
     ///
-    /// A leader without a quorum may still be heard by some replicas, which then vote for no other. If they are needed
-    /// for another quorum, nobody could lead for as long as this lasts.
+    /// A leader without a quorum may still reach some replicas, which then vote for no other. If another quorum needs
+    /// them, no leader can be elected for as long as that lasts.
     pub(crate) fn fall_silent(&self, term: u64, until: Instant) {
         *self.silent.lock() = Some((term, until));
     }
 
-    /// Whether this replica sends no appends of this term now. If it is elected again, it leads a newer term and sends.
+    /// The pause applies to one term. If this replica is elected again, it leads a newer term and sends appends.
     pub(crate) fn is_silent(&self, term: u64, now: Instant) -> bool {
         let silent = self.silent.lock();
         silent.is_some_and(|(of_term, until)| of_term == term && now < until)
     }
 
-    /// Whether any replica has answered an append of this term that was sent since then.
+    /// Whether any replica has acknowledged an append of this term that was sent at or after `since`.
     pub(crate) fn is_heard(&self, term: u64, since: Instant) -> bool {
         let newest = self.newest.lock();
         newest.values().any(|(of_term, sent)| *of_term == term && *sent >= since)
     }
 
-    /// A replica answered an append that was sent at this time, as a follower of this term's leader.
+    /// Records that a follower acknowledged an append of this term that was sent at `sent`.
     pub(crate) fn answered(&self, node: NodeId, term: u64, sent: Instant) {
         let mut newest = self.newest.lock();
         let known = newest.entry(node).or_insert((term, sent));
         *known = (*known).max((term, sent));
     }
 
-    /// A replica answered, and its clock showed this.
     pub(crate) fn set_clock(&self, node: NodeId, clock: u64) {
         self.clocks.lock().insert(node, clock);
     }
 
-    /// What the clock of a replica showed when it last answered; `None` if it never did.
+    /// A replica's process clock in its last response; `None` if it has never responded.
     pub(crate) fn clock(&self, node: NodeId) -> Option<u64> {
         self.clocks.lock().get(&node).copied()
     }
 
-    /// When the lease for a term was last renewed: the sending time of the newest append that a quorum has answered.
-    /// This replica, `me`, counts for the quorum. While the voters are being changed, a quorum of both sets has to
-    /// answer. `None` if no quorum has answered yet.
+    /// When the lease for a term was last renewed: the send time of the newest append that a quorum has acknowledged.
+    /// This replica, `me`, counts towards the quorum. Joint consensus needs a quorum of both sets. `None` if no quorum
+    /// has acknowledged one yet.
     pub(crate) fn renewed(&self, me: NodeId, term: u64, membership: &Membership, now: Instant) -> Option<Instant> {
         let newest = self.newest.lock();
         let counts = term > self.given_up.load(Ordering::Acquire);
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_append_that_a_quorum_answered_renews_the_lease() {
+    fn the_newest_append_that_a_quorum_acknowledged_renews_the_lease() {
         let (lease, begin) = (LeaderLease::default(), Instant::now());
         let at = |seconds| begin + Duration::from_secs(seconds);
         let renewed = |configs: &[&[NodeId]], term, now| lease.renewed(1, term, &membership(configs), at(now));
@@ -127,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_fell_silent_sends_again_in_its_next_term() {
+    fn paused_appends_resume_in_the_next_term() {
         let (lease, now) = (LeaderLease::default(), Instant::now());
         lease.fall_silent(7, now + Duration::from_secs(5));
         assert!(lease.is_silent(7, now));

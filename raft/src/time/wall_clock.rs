@@ -1,7 +1,7 @@
 //! Whether a replica's wall clock can be used to measure how long the cluster was down.
 //!
 //! A wall clock that is far ahead of the ledger is either wrong, or the cluster was stopped for that long. A clock that
-//! was set while its replica was running is known to be suspect. The others are believed if a majority of voters agree.
+//! was set while its replica was running is known to be suspect. The others are trusted if a majority of voters agree.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use holdfast_statemachine::{Millis, TIME_STEP_MAX};
 use super::deadline::millis;
 use super::leader_clock::{BELIEVED_LEAD, wall_clock};
 
-/// The wall clock of a replica, and what it showed when the replica started.
+/// A replica's wall clock, with its reading at startup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WallClock {
     started: Instant,
@@ -22,14 +22,13 @@ impl WallClock {
         WallClock { started: Instant::now(), at_start: wall_clock() }
     }
 
-    /// The time, unless the clock was set ahead since the start by more than a leader would believe.
+    /// The time, unless the clock has been stepped forward since startup by more than a leader would trust.
     pub(crate) fn steady(self) -> Option<Millis> {
         let expected = self.at_start.saturating_add(millis(self.started.elapsed()));
         Some(wall_clock()).filter(|now| now.saturating_sub(expected) <= BELIEVED_LEAD)
     }
 }
 
-/// Whether two clocks show about the same time.
 pub(crate) fn agree(one: Millis, other: Millis) -> bool {
     one.abs_diff(other) <= TIME_STEP_MAX
 }

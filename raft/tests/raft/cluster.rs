@@ -123,7 +123,7 @@ impl Cluster {
         Cluster { dir, members, replicas: BTreeMap::new(), links: BTreeMap::new(), tune }
     }
 
-    /// A cluster that is formed and has a leader. All replicas are running.
+    /// A bootstrapped cluster with a leader. All replicas are running.
     pub async fn formed(count: usize) -> Cluster {
         Cluster::formed_tuned(count, |_| {}).await
     }
@@ -136,7 +136,7 @@ impl Cluster {
         cluster
     }
 
-    /// The same, with a link before each replica.
+    /// As `formed_tuned`, with a link in front of each replica.
     pub async fn linked(count: usize, tune: fn(&mut NodeConfig)) -> Cluster {
         let mut cluster = Cluster::tuned(count, tune);
         for (name, address) in &cluster.members {

@@ -32,9 +32,9 @@ async fn a_leader_without_a_quorum_stops_leading() {
     cluster.node(&next).propose(vec![put_node("n")], soon()).await.expect("two of three are a quorum");
 }
 
-/// A replica that hears of no leader asks for pre-votes first. So its term stays the same, however long it was alone.
+/// A replica without leader contact runs a pre-vote first. So its term stays the same, however long it is isolated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_is_alone_does_not_raise_its_term() {
+async fn an_isolated_replica_does_not_raise_its_term() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -47,7 +47,7 @@ async fn a_replica_that_is_alone_does_not_raise_its_term() {
     let term = cluster.node(&leader).status().await.term;
     cluster.kill(&leader);
     cluster.kill(&third);
-    // Without pre-votes it would stand for election ten times.
+    // Without pre-vote it would start ten elections.
     let alone = Instant::now() + cluster.config(&follower).timings.election_max * 10;
     let mut revision = cluster.node(&follower).subscribe();
     drop(tokio::time::timeout_at(alone.into(), revision.changed()).await);
@@ -157,7 +157,7 @@ async fn a_large_entry_arrives_over_slow_links() {
     cluster.agree().await;
 }
 
-/// A follower that is being sent a snapshot hears of its leader meanwhile, and counts for the leader's quorum.
+/// A follower that is receiving a snapshot keeps getting heartbeats, and counts towards the leader's quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;
@@ -183,9 +183,9 @@ async fn a_follower_counts_for_the_quorum_while_it_is_sent_a_snapshot() {
     cluster.agree().await;
 }
 
-/// The caller of a leadership transfer goes away before it is done. The leader leads on.
+/// The caller of a leadership transfer is cancelled before it finishes. The leader keeps leading.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leadership_transfer_that_is_given_up_ends() {
+async fn a_cancelled_leadership_transfer_ends() {
     let (mut cluster, leader, follower) = behind_a_slow_link().await;
     cluster.links[&follower].0.slow(TRICKLE);
     cluster.start(&follower).await;

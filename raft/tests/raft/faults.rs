@@ -32,7 +32,7 @@ async fn wait_purged(node: &Node, index: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_was_away_catches_up_by_snapshot() {
+async fn a_replica_that_was_down_catches_up_by_snapshot() {
     let mut cluster = Cluster::formed_tuned(3, eager_snapshots).await;
     let away = cluster.follower().await;
     let last = cluster.node(&away).status().await.last_log.expect("the log has entries");
@@ -52,7 +52,7 @@ async fn a_replica_that_was_away_catches_up_by_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_ledger_that_is_gone_or_noise_is_rebuilt() {
+async fn a_missing_or_corrupt_ledger_is_rebuilt() {
     let mut cluster = Cluster::formed_tuned(3, eager_snapshots).await;
     propose(cluster.node("a"), 0, 120).await;
     let victim = cluster.follower().await;
@@ -85,7 +85,7 @@ fn overwrite(dir: &std::path::Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_log_is_not_taken_for_an_empty_one() {
+async fn a_lost_log_is_not_mistaken_for_an_empty_one() {
     let mut cluster = Cluster::formed(3).await;
     cluster.kill("b");
     wipe(&cluster.data_dir("b").join("log"));
@@ -120,7 +120,7 @@ fn command(action: Action) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_disks_are_full_only_commands_that_free_something_are_taken() {
+async fn full_disks_admit_only_commands_that_release_something() {
     FREE.store(1_000, Ordering::Release);
     let cluster = Cluster::formed_tuned(3, |config| {
         config.disk_watermark = 400;
@@ -234,7 +234,7 @@ fn add_a_row(store: &Store) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_differs_from_the_others_stops_itself() {
+async fn a_diverged_leader_stops_itself() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(&leader).clone();
@@ -278,7 +278,7 @@ async fn the_leader_compares_the_rows_regularly() {
 /// The cluster finds a replica whose ledger differs from the others'. That replica stops and does not start again, and
 /// the others go on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_differs_from_the_others_no_longer_takes_part() {
+async fn a_diverged_replica_stops_and_does_not_restart() {
     let mut cluster = Cluster::formed(3).await;
     let (follower, node) = follower_that_differs(&mut cluster).await;
     let leader = cluster.leader().await;

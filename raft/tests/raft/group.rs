@@ -12,7 +12,7 @@ use holdfast_statemachine::{Action, Command, PoolId, PoolKind, Source};
 use crate::cluster::{Cluster, put_node, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_replica_takes_a_proposal() {
+async fn any_replica_accepts_a_proposal() {
     let cluster = Cluster::formed(3).await;
     for (i, replica) in cluster.replicas.values().enumerate() {
         let proposed =
@@ -62,7 +62,7 @@ async fn many_callers_share_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn too_much_is_refused_at_once() {
+async fn a_proposal_over_the_limits_is_refused_at_once() {
     let cluster = Cluster::formed_tuned(1, |config| {
         config.limits.waiting_commands = 8;
         config.limits.entry_commands = 8;
@@ -88,7 +88,7 @@ async fn too_much_is_refused_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_restarts_with_all_it_had() {
+async fn a_cluster_keeps_its_data_across_a_restart() {
     let mut cluster = Cluster::formed(3).await;
     let names: Vec<String> = cluster.replicas.keys().cloned().collect();
     for i in 0..20 {
@@ -107,7 +107,7 @@ async fn a_group_restarts_with_all_it_had() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_the_fate_is_unknown_and_a_repeat_is_safe() {
+async fn without_a_quorum_the_outcome_is_unknown_and_a_retry_is_safe() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let others: Vec<String> = cluster.replicas.keys().filter(|name| **name != leader).cloned().collect();
@@ -173,7 +173,7 @@ async fn propose_here_does_not_forward() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_due_is_applied_without_a_proposal() {
+async fn expired_deadlines_are_applied_without_a_proposal() {
     let cluster = Cluster::formed(3).await;
     let node = cluster.node("a");
     let command = |action| Command { source: Source::Api, only_in_term: None, action };

@@ -106,7 +106,7 @@ async fn a_last_record_cut_anywhere_is_dropped() {
     }
 }
 
-/// A log that was never used has lost no promise, so a damaged first record leaves an empty log.
+/// A log that was never used has no vote to lose, so a damaged first record leaves an empty log.
 #[tokio::test]
 async fn a_first_record_cut_anywhere_leaves_an_empty_log() {
     let dir = tempfile::tempdir().expect("a temporary directory");

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, free_address, put_node, soon, wipe};
 use crate::elections::{TRICKLE, behind_a_slow_link};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_waits_for_all_its_founders() {
+async fn bootstrap_waits_for_all_initial_members() {
     let mut cluster = Cluster::new(3);
     cluster.start("a").await;
     cluster.start("b").await;
@@ -22,7 +22,7 @@ async fn a_group_waits_for_all_its_founders() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_token_forms_no_group() {
+async fn a_token_mismatch_prevents_bootstrap() {
     let mut cluster = Cluster::new(2);
     cluster.start("a").await;
     let mut config = cluster.config("b");
@@ -36,7 +36,7 @@ async fn another_token_forms_no_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_replica_takes_no_part_until_it_replaces_its_former_self() {
+async fn an_empty_replica_does_not_join_until_its_member_is_replaced() {
     let mut cluster = Cluster::formed(3).await;
     cluster.node("a").propose(vec![put_node("n")], soon()).await.expect("the proposal is applied");
     for name in ["c", "a"] {
@@ -114,7 +114,7 @@ async fn a_learner_that_is_behind_is_not_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_grows_and_shrinks() {
+async fn a_cluster_grows_and_shrinks() {
     let mut cluster = Cluster::formed(1).await;
     cluster.node("a").propose(vec![put_node("n")], soon()).await.expect("the proposal is applied");
     for name in ["b", "c"] {

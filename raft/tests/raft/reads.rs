@@ -49,7 +49,7 @@ async fn a_leader_without_a_quorum_confirms_no_reads_but_serves_stale_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_knows_how_old_it_is() {
+async fn a_follower_bounds_its_staleness() {
     let cluster = Cluster::formed(3).await;
     let follower = cluster.node(&cluster.follower().await);
     follower.read_index(soon()).await.expect("the read is confirmed");
@@ -60,8 +60,8 @@ async fn a_follower_knows_how_old_it_is() {
     }
 }
 
-/// While a reader holds the ledger, no entry is applied. The replica's only thread goes on all the same, and is elected.
-/// It does not take its ledger for fresh then.
+/// While a reader holds the ledger, no entry is applied. The replica's only thread keeps running, and is elected. It
+/// must not report its ledger as fresh then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_that_has_not_applied_everything_knows_that_it_is_behind() {
     let cluster = Cluster::formed(3).await;

@@ -1,4 +1,4 @@
-//! What a replica rejects: misrouted messages, corrupt snapshots, and unreadable entries.
+//! Messages that a replica rejects: misrouted ones, corrupt snapshots, and unreadable entries.
 
 use holdfast_api::raft::v1 as pb;
 use holdfast_api::raft::v1::peer_client::PeerClient;
@@ -48,7 +48,7 @@ impl Peer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_for_other_groups_and_replicas_are_refused() {
+async fn messages_for_other_clusters_and_replicas_are_refused() {
     let cluster = Cluster::formed(3).await;
     let follower = cluster.follower().await;
     let mut peer = Peer::of(&cluster, &follower).await;
@@ -86,7 +86,7 @@ fn patient(config: &mut NodeConfig) {
     config.timings.election_max = std::time::Duration::from_mins(1);
 }
 
-/// Before its restart it may have promised a leader not to vote for another.
+/// A leader lease that it acknowledged before its restart may still be valid.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_was_just_started_refuses_its_vote() {
     let mut cluster = Cluster::formed(3).await;
@@ -220,7 +220,7 @@ async fn an_entry_of_a_newer_format_stops_the_replica_before_it_is_in_the_log() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rules_that_a_replica_does_not_know_stop_it_and_it_does_not_start_again() {
+async fn an_unsupported_cluster_version_stops_the_replica_and_prevents_a_restart() {
     let (mut cluster, follower, index) = quiescent().await;
     let raise = |only_in_term, to| {
         let command = Command { source: Source::Api, only_in_term, action: Action::RaiseRules(RaiseRules { to }) };
@@ -238,7 +238,7 @@ async fn rules_that_a_replica_does_not_know_stop_it_and_it_does_not_start_again(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rules_meant_for_another_term_are_not_raised_and_stop_no_replica() {
+async fn a_version_raise_for_another_term_is_ignored_and_stops_no_replica() {
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let action = Action::RaiseRules(RaiseRules { to: NEWEST + 1 });

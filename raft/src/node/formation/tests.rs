@@ -12,7 +12,7 @@ use crate::config::NodeConfig;
 use crate::node::peer_service::PeerService;
 use holdfast_api::raft::v1::peer_server::PeerServer;
 
-/// A replica that answers the others and forms no cluster by itself.
+/// A replica that serves peer RPCs, but does not bootstrap by itself.
 struct Passive {
     replica: Arc<Replica>,
     runtime: Runtime,
@@ -78,7 +78,7 @@ impl Passive {
         runtime.shutdown_background();
     }
 
-    /// Leads the formation up to the step `last`, once the others answer.
+    /// Runs bootstrap up to the step `last`, once the others respond.
     fn form(&self, last: Step) {
         let replica = self.replica.clone();
         let give_up = Instant::now() + Duration::from_secs(30);
@@ -124,7 +124,7 @@ fn configs(dir: &std::path::Path) -> Vec<NodeConfig> {
     members.iter().map(config).collect()
 }
 
-/// Crashes the first member after the step `last`, and the others too if `all_crash` is set. Then the formation begins
+/// Crashes the first member after the step `last`, and the others too if `all_crash` is set. Then bootstrap starts
 /// again.
 fn crash_after(last: Step, all_crash: bool) {
     let dir = tempfile::tempdir().expect("a directory");
@@ -185,7 +185,7 @@ fn a_member_that_loses_its_data_before_the_start_joins_under_a_new_id() {
 }
 
 #[test]
-fn replicas_with_different_initial_members_form_no_group() {
+fn replicas_with_different_initial_members_do_not_bootstrap() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path());
     let usual = configs[1].initial_members.clone();
@@ -213,7 +213,7 @@ fn replicas_with_different_initial_members_form_no_group() {
 }
 
 #[test]
-fn an_invitation_for_another_replica_is_refused() {
+fn a_join_request_for_another_replica_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = configs(dir.path()).remove(0);
     let passive = start(config.clone());
@@ -227,7 +227,7 @@ fn an_invitation_for_another_replica_is_refused() {
 }
 
 #[test]
-fn a_first_member_that_is_added_to_a_group_stops_forming_one() {
+fn a_first_member_that_is_added_to_a_cluster_stops_bootstrapping() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = start(configs(dir.path()).remove(0));
     let route = Some(pb::Route { cluster: 7, target: first.replica.node() });

@@ -10,7 +10,6 @@ use crate::error::Error;
 
 const FILE: &str = "bootstrap-version";
 
-/// Records this build's newest cluster version.
 pub(super) fn write_bootstrap_version(dir: &Path) -> Result<(), Error> {
     let path = dir.join(FILE);
     replace_file(&path, NEWEST.to_string().as_bytes()).map_err(Error::io("write", path))

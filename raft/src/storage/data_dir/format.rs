@@ -7,7 +7,7 @@ use holdfast_statemachine::store::first_format;
 
 use crate::error::Error;
 
-/// Refuses a data directory of format 0, whose store and snapshots would be taken for damaged. This writes nothing.
+/// Refuses a data directory of format 0, whose store and snapshots would be mistaken for corrupt. This writes nothing.
 pub(crate) fn refuse_first_format(data_dir: &Path) -> Result<(), Error> {
     let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snapshot");
     let has_snapshot = || {
@@ -21,7 +21,6 @@ pub(crate) fn refuse_first_format(data_dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// What a directory has; nothing if it cannot be read.
 pub(crate) fn list(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }

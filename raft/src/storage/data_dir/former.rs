@@ -16,12 +16,12 @@ const FILE: &str = "former";
 pub(crate) struct Former(pub(crate) BTreeSet<NodeId>);
 
 impl Former {
-    /// Reads them from a data directory. There are none if the replica was not restored.
+    /// Empty if the replica was never restored.
     pub(crate) fn load(dir: &Path) -> Result<Former, Error> {
         Ok(Former(read_value(&dir.join(FILE), Kind::LogState)?.unwrap_or_default()))
     }
 
-    /// Writes them to a data directory. They are on disk when this returns.
+    /// The write is durable when this returns.
     pub(crate) fn store(&self, dir: &Path) -> Result<(), Error> {
         write_value(&dir.join(FILE), Kind::LogState, &self.0)
     }

@@ -20,12 +20,12 @@ const RANDOM_BITS: u32 = 22;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterRecord {
     pub(crate) cluster: ClusterId,
-    /// The voters with which the cluster was formed. Empty at a replica that was added later.
+    /// The initial voters. Empty on a replica that was added later.
     pub(crate) founders: BTreeMap<NodeId, Member>,
 }
 
 impl ClusterRecord {
-    /// Draws an id for a cluster with these founders.
+    /// Generates an ID for a cluster with these initial voters.
     pub(crate) fn new(founders: BTreeMap<NodeId, Member>) -> ClusterRecord {
         let random = rand::random::<u64>() >> (u64::BITS - RANDOM_BITS);
         // 0 means "none" in messages.

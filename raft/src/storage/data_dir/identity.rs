@@ -19,14 +19,13 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Draws an id for a replica of this name.
     pub(crate) fn new(name: &str) -> Identity {
         // 0 means "none" in messages.
         let node = std::iter::repeat_with(rand::random).find(|node| *node != 0).expect("random numbers are not all 0");
         Identity { node, name: name.to_owned() }
     }
 
-    /// Reads the identity from a data directory, or draws a new id and writes it.
+    /// Reads the identity from a data directory, or generates a new ID and writes it.
     pub(crate) fn load_or_create(dir: &Path, name: &str) -> Result<Identity, Error> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
         if let Some(identity) = Identity::load(dir)? {

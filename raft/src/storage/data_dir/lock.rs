@@ -18,7 +18,7 @@ impl DirLock {
     /// holds its lock for a moment.
     pub(crate) fn take(dir: &Path) -> Result<DirLock, Error> {
         std::fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
-        // The owner of a mounted volume may be somebody else, who has then chosen its mode.
+        // A mounted volume may belong to another user, who has then chosen its mode.
         drop(make_private(dir));
         let path = dir.join("lock");
         let open = File::options().create(true).truncate(false).write(true).open(&path);
@@ -34,9 +34,9 @@ impl DirLock {
     }
 }
 
-/// Takes all rights from other users than the owner and the group, because the directory has what a backup has.
+/// Removes all permissions for "other" users, because the directory is as sensitive as a backup.
 ///
-/// A directory that is shared stays as it is: one that everybody may write to, or one with files of no replica.
+/// A shared directory is left unchanged: one that is world-writable, or that has files but no replica identity.
 fn make_private(dir: &Path) -> std::io::Result<()> {
     let mode = dir.metadata()?.permissions().mode();
     let is_empty = dir.read_dir()?.flatten().all(|file| file.file_name() == "lost+found");

@@ -54,7 +54,6 @@ impl Marker {
     }
 }
 
-/// Refuses a data directory that has only a part of what was to be restored.
 pub(crate) fn refuse_half_restored(data_dir: &Path) -> Result<(), Error> {
     match Marker::Restoring.read(data_dir)? {
         Some(_) => Err(Error::HalfRestored { path: data_dir.to_owned() }),

@@ -6,7 +6,7 @@
 //! | `identity` | the file `identity`: this replica's name and ID |
 //! | `group` | the file `group`: the Raft cluster that it belongs to |
 //! | `bootstrap_version` | the file `bootstrap-version`: tells a new cluster from an upgraded one |
-//! | `former` | the file `former`: the members of the clusters from which it was restored |
+//! | `previous_members` | the file `former`: the members of the clusters from which it was restored |
 //! | `format` | recognises a directory of format 0 |
 //! | `ephemeral` | recognises a directory on overlayfs or tmpfs |
 //! | `lock` | the file `lock`: keeps other processes out |

@@ -5,21 +5,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How the free space of a directory is measured, in bytes.
+/// A function that measures the free space of a directory, in bytes.
 #[derive(Clone)]
 pub struct FreeSpace(Arc<Probe>);
 
 type Probe = dyn Fn(&Path) -> io::Result<u64> + Send + Sync;
 
 impl FreeSpace {
-    /// Measures by `probe`, which is given the directory and returns bytes.
+    /// Uses `probe`, which takes the directory and returns bytes.
     pub fn new(probe: impl Fn(&Path) -> io::Result<u64> + Send + Sync + 'static) -> FreeSpace {
         FreeSpace(Arc::new(probe))
     }
 }
 
 impl Default for FreeSpace {
-    /// Asks the file system.
+    /// Uses `statvfs`.
     fn default() -> FreeSpace {
         FreeSpace::new(|dir| {
             let stat = rustix::fs::statvfs(dir)?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::free_space::DataDisk;
 
-/// A file of zeros in the data directory, whose only use is the room that it gives back when the disk is full.
+/// A file of zeros in the data directory, which is deleted to free space when the disk is full.
 #[derive(Debug)]
 pub(crate) struct DiskReserve(PathBuf);
 
@@ -22,8 +22,8 @@ impl DiskReserve {
         reserve
     }
 
-    /// Removes the file when less than half of its size is free besides. Makes it again when there is room for it above
-    /// the watermark. A watermark of 0 asks for no free space at all, and then there is no reserve either.
+    /// Removes the file when free space falls below half its size. Recreates it when it fits above the watermark. A
+    /// watermark of 0 disables the reserve.
     pub(crate) fn adjust(&self, free: u64, watermark: u64) {
         if watermark == 0 {
             return;

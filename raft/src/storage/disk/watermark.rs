@@ -13,48 +13,46 @@ use crate::types::NodeId;
 /// A voter's name, and its free space in bytes if it answered.
 type VoterSpace = (String, Option<u64>);
 
-/// The free space that a quorum must have, and what the leader knows of its voters' disks.
+/// The free space that a quorum must have, and the leader's view of its voters' disks.
 #[derive(Debug)]
 pub(crate) struct Watermark {
     bytes: u64,
     /// This replica's name.
     name: String,
-    /// This replica's own free space when it last looked.
+    /// This replica's free space at the last measurement.
     own: AtomicU64,
-    /// The voters' answers in the last round. Empty while this replica does not lead.
+    /// The voters' responses to the last poll. Empty on a follower.
     voters: Mutex<BTreeMap<NodeId, VoterSpace>>,
 }
 
-/// The commands that the leader takes, by the free space of its voters.
+/// The commands that the leader accepts, depending on its voters' free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Admits {
     /// Fewer than a quorum have a quarter of the watermark free. What is left is for elections.
     Nothing,
-    /// Fewer than a quorum have the watermark free. Commands that free something, or that describe a Node, are taken.
+    /// Fewer than a quorum have the watermark free. Commands that release something or report a Node's state are
+    /// accepted.
     Freeing,
     All,
 }
 
-/// This share of the watermark is kept from every command.
+/// Below the watermark divided by this, every command is rejected.
 const LAST_SHARE: u64 = 4;
 
 impl Watermark {
-    /// `name` is this replica's; `bytes` is what a quorum must have free.
     pub(crate) fn new(name: &str, bytes: u64) -> Watermark {
         Watermark { bytes, name: name.to_owned(), own: AtomicU64::new(u64::MAX), voters: Mutex::default() }
     }
 
-    /// The free space that a quorum must have.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Notes this replica's own free space.
     pub(crate) fn set_own(&self, free: u64) {
         self.own.store(free, Ordering::Release);
     }
 
-    /// Notes the answers of a round to all voters; none if this replica does not lead.
+    /// Records the result of a poll. It is empty on a follower.
     pub(crate) fn set_voters(&self, voters: BTreeMap<NodeId, VoterSpace>) {
         *self.voters.lock() = voters;
     }
@@ -64,7 +62,6 @@ impl Watermark {
         self.voters.lock().get(&node)?.1
     }
 
-    /// Whether any commands are refused now.
     pub(crate) fn refuses(&self) -> bool {
         self.admits(&self.voters()).0 != Admits::All
     }
@@ -80,7 +77,7 @@ impl Watermark {
         Err(ProposeError::DiskFull { watermark, free: voters })
     }
 
-    /// The voters' free space. A new leader goes by its own disk until the voters have answered for the first time.
+    /// A new leader uses only its own disk until its first poll.
     fn voters(&self) -> Vec<VoterSpace> {
         let voters = self.voters.lock();
         if voters.is_empty() {
@@ -89,7 +86,7 @@ impl Watermark {
         voters.values().cloned().collect()
     }
 
-    /// What is admitted, and the number of bytes by which that was decided.
+    /// Returns the level, and the threshold in bytes that decided it.
     fn admits(&self, voters: &[VoterSpace]) -> (Admits, u64) {
         let last = self.bytes / LAST_SHARE;
         if is_short_of(voters, last) {
@@ -102,16 +99,16 @@ impl Watermark {
     }
 }
 
-/// Whether a full disk keeps a quorum of the voters from having so many bytes free. Voters that do not answer may be
-/// down, which is no disk's fault: Raft decides whether the others are enough.
+/// Whether a full disk keeps a quorum of voters from having `bytes` free. Voters that do not respond may be down, which
+/// is not a disk problem: Raft decides whether the others are enough.
 fn is_short_of(voters: &[VoterSpace], bytes: u64) -> bool {
     let known = voters.iter().filter_map(|(_, free)| *free);
     let (enough, less): (Vec<u64>, Vec<u64>) = known.partition(|free| *free >= bytes);
     !less.is_empty() && enough.len() <= voters.len() / 2
 }
 
-/// Whether an action frees something, bounds the history, or describes a Node, its agent or the end of a Pod. Every
-/// other one adds or moves rows.
+/// Whether an action releases something, bounds the history, or reports on a Node, its agent or the end of a Pod. Every
+/// other action adds or moves rows.
 fn frees_or_describes(action: &Action) -> bool {
     if let Action::PutSettings(put) = action {
         return PutSettings { history_rows: None, history_age: None, force: false, ..*put } == PutSettings::default();
@@ -178,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_commands_of_an_agent_only_attach_needs_room() {
+    fn attach_is_the_only_agent_command_that_needs_disk_space() {
         let text = Name::default;
         let attach = Attach {
             id: AttachmentId::default(),
@@ -204,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_goes_by_its_own_disk_at_first() {
+    fn a_new_leader_uses_its_own_free_space_until_the_first_poll() {
         let watermark = Watermark::new("r1", 400);
         assert_eq!(admitted(&watermark).0, Admits::All, "no disk was measured yet");
         watermark.set_own(99);

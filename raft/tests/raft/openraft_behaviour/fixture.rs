@@ -30,7 +30,7 @@ pub type Metrics = RaftMetrics<u64, Member>;
 pub const HEARTBEAT: Duration = Duration::from_millis(20);
 pub const ELECTION: Duration = Duration::from_millis(100);
 
-/// What openraft asked its log, its state machine and its network for.
+/// A call that openraft made to its log, its state machine or its network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     SaveVote,
@@ -45,7 +45,7 @@ pub enum Call {
     Backoff,
 }
 
-/// What the log, the ledger and the peers share: the calls so far, what they have stored, and how they behave.
+/// The state shared by the mock log, ledger and peers: recorded calls, stored data and configured behaviour.
 pub struct Shared {
     calls: watch::Sender<Vec<Call>>,
     pub peers: watch::Sender<Peers>,
@@ -92,7 +92,7 @@ pub enum Peers {
     FailSnapshots,
 }
 
-/// What happens when a snapshot is taken.
+/// The mock's behaviour when a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Snapshots {
     Taken,

@@ -15,11 +15,11 @@ use self::fixture::{
 };
 use crate::cluster::soon;
 
-/// `Engine::handle_vote_req` keeps a promise to a leader while the vote for it is a committed one.
-/// `LogStore::read_vote` returns no vote as committed, so a replica that has just started has to keep the promise by
-/// itself (`PreVote::has_just_started`).
+/// `Engine::handle_vote_req` honours a leader's lease while the vote for it is committed. `LogStore::read_vote` returns
+/// no vote as committed, so a replica that has just started has to honour the lease by itself
+/// (`PreVote::has_just_started`).
 #[tokio::test]
-async fn a_promise_to_a_leader_is_kept_while_its_vote_is_committed() {
+async fn a_leader_lease_is_honoured_while_its_vote_is_committed() {
     let shared = Shared::new();
     let raft = start(&shared, config()).await;
     raft.append_entries(append(1, 0..3)).await.expect("the append succeeds");
@@ -37,8 +37,8 @@ async fn a_promise_to_a_leader_is_kept_while_its_vote_is_committed() {
     assert!(raft.vote(ask()).await.expect("openraft is running").vote_granted);
 }
 
-/// `Engine::startup` lets a replica that led when it stopped lead on in the same term. So `LogStore::read_vote` returns
-/// no vote as committed.
+/// `Engine::startup` lets a replica that led when it stopped resume leading in the same term. So `LogStore::read_vote`
+/// returns no vote as committed.
 #[tokio::test]
 async fn a_leader_that_restarts_leads_at_once() {
     let shared = Shared::new();
@@ -127,19 +127,19 @@ async fn a_leader_counts_itself_once_its_entries_are_on_disk() {
     writing.await.expect("the entry is committed");
 }
 
-/// `RaftCore::handle_tick_election` never ends the term of a leader that hears of no other replica. So `LeaderLease`
+/// `RaftCore::handle_tick_election` never ends the term of a leader that reaches no other replica. So `LeaderLease`
 /// ends it.
 #[tokio::test]
-async fn a_leader_that_hears_nothing_leads_on() {
+async fn an_isolated_leader_does_not_step_down() {
     let shared = Shared::new();
     let raft = leader(&shared).await;
     shared.peers.send_replace(Peers::Unreachable);
     assert!(never_reaches(&raft, |metrics| metrics.current_leader != Some(1)).await);
 }
 
-/// Without `Config::enable_elect`, openraft does not stand for election by itself. So `PreVote` decides.
+/// Without `Config::enable_elect`, openraft does not start an election by itself. So `PreVote` decides.
 #[tokio::test]
-async fn without_its_timer_openraft_stands_only_when_told_to() {
+async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
     let (with_timer, without_timer) = (Shared::new(), Shared::new());
     for shared in [&with_timer, &without_timer] {
         let raft = start(shared, config()).await;
@@ -155,7 +155,7 @@ async fn without_its_timer_openraft_stands_only_when_told_to() {
 /// `ReplicationCore::send_log_entries` gives up an append that takes longer than a heartbeat, and sends the same
 /// entries again. So `PeerNetwork` sends a large append by a task of its own.
 #[tokio::test]
-async fn an_append_is_given_up_after_a_heartbeat() {
+async fn an_append_times_out_after_a_heartbeat() {
     let shared = Shared::new();
     let raft = leader(&shared).await;
     write(&raft, 1).await;
@@ -209,7 +209,7 @@ async fn openraft_waits_only_after_unreachable() {
     shared.called(Call::Backoff, 1).await;
 }
 
-/// `sm::Worker::build_snapshot` stops openraft for good if a snapshot cannot be taken. So `SnapshotBuilder` never
+/// `sm::Worker::build_snapshot` stops openraft permanently if a snapshot cannot be taken. So `SnapshotBuilder` never
 /// fails.
 #[tokio::test]
 async fn openraft_stops_if_a_snapshot_cannot_be_taken() {
@@ -228,7 +228,7 @@ async fn a_snapshot_that_is_not_newer_is_ignored() {
     let raft = leader(&shared).await;
     write(&raft, 1).await;
     shared.snapshots.send_replace(Snapshots::Empty);
-    // openraft takes a second snapshot only after it has heard of the first.
+    // openraft takes a second snapshot only after it has been notified of the first.
     let give_up = soon();
     while shared.count(&Call::Build) < 2 {
         assert!(Instant::now() < give_up, "a second snapshot is taken");
@@ -239,7 +239,7 @@ async fn a_snapshot_that_is_not_newer_is_ignored() {
     write(&raft, 1).await;
 }
 
-/// `ReplicationCore::stream_snapshot` stops openraft for good if a leader has no snapshot to send. So `SnapshotDir`
+/// `ReplicationCore::stream_snapshot` stops openraft permanently if a leader has no snapshot to send. So `SnapshotDir`
 /// returns a broken one until there is another.
 #[tokio::test]
 async fn openraft_stops_if_a_leader_has_no_snapshot_to_send() {
@@ -286,7 +286,7 @@ async fn an_empty_learner_counts_as_up_to_date() {
 }
 
 /// `ReplicationHandler::append_membership` ends the replication to a member before it has the entry that removes it. So
-/// `Removal` asks the others.
+/// `RemovalCheck` asks the others.
 #[tokio::test]
 async fn a_member_is_not_sent_the_entry_that_removes_it() {
     let shared = Shared::new();
@@ -315,8 +315,8 @@ async fn a_ledger_behind_its_snapshot_is_left_behind() {
     assert_eq!((shared.count(&Call::Install), shared.ledger().applied), (0, None));
 }
 
-/// A leader's heartbeats do not renew its promise to itself (`VoteHandler::update_vote`). So `LeadershipTransfer` gets
-/// its vote for the successor at once, and `PeerService` gives up the lease with every vote.
+/// A leader's heartbeats do not renew the lease that binds its own vote (`VoteHandler::update_vote`). So
+/// `LeadershipTransfer` gets its vote for the successor at once, and `PeerService` gives up the lease with every vote.
 #[tokio::test]
 async fn a_leader_that_is_followed_votes_for_another() {
     let shared = Shared::new();
