@@ -55,25 +55,24 @@ impl fmt::Display for Family {
 /// An address parse error. Its message says what to write instead, and follows "is not allowed: ".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadAddress {
-    /// It is nothing that looks like an address.
+    /// The text is not an IP address.
     #[error("an IPv4 or IPv6 address")]
     NoAddress,
-    /// It has spaces.
+    /// The text contains whitespace.
     #[error("an IPv4 or IPv6 address, without spaces")]
     Spaces,
-    /// It has a prefix length.
+    /// The text has a prefix length.
     #[error("an address, without a prefix length: write {0}")]
     Prefix(IpAddr),
-    /// It has a zone, which means something on one host alone.
+    /// The text has an IPv6 zone, which is meaningful only on one host.
     #[error("an IPv6 address, without a zone: write {0}")]
     Zone(Ipv6Addr),
-    /// It is an IPv4 address written as an IPv6 one. As an IPv6 address it would not be the address that is meant.
+    /// The text is an IPv4-mapped IPv6 address, which would not equal the intended IPv4 address.
     #[error("it is an IPv4 address in IPv6 form: write {0}")]
     Mapped(Ipv4Addr),
 }
 
-/// Reads an address, as R2.11 says. Every address that comes from outside is read here, so that a text means the same
-/// address, or none, wherever it is written.
+/// Parses an address (R2.11). All external input goes through here, so a text means the same wherever it appears.
 pub fn parse(text: &str) -> Result<IpAddr, BadAddress> {
     match text.parse() {
         Ok(IpAddr::V6(v6)) => v6.to_ipv4_mapped().map_or(Ok(IpAddr::V6(v6)), |v4| Err(BadAddress::Mapped(v4))),
@@ -82,7 +81,6 @@ pub fn parse(text: &str) -> Result<IpAddr, BadAddress> {
     }
 }
 
-/// What is wrong with a text that is no address.
 fn why(text: &str) -> BadAddress {
     if text.contains(char::is_whitespace) {
         let without: String = text.split_whitespace().collect();
@@ -105,7 +103,7 @@ pub fn number(address: IpAddr) -> u128 {
     }
 }
 
-/// The address `n` addresses behind this one, or `None` past the last one of its family.
+/// The address `n` after this one, or `None` past the end of its family.
 pub fn offset(address: IpAddr, n: u128) -> Option<IpAddr> {
     number(address).checked_add(n).and_then(|number| Family::of(address).address(number))
 }
@@ -138,7 +136,7 @@ impl Range {
         Family::of(self.first)
     }
 
-    /// How many addresses; saturates at `u128::MAX` for all of IPv6.
+    /// The number of addresses. Saturates at `u128::MAX` for all of IPv6.
     pub fn len(self) -> u128 {
         (number(self.last) - number(self.first)).saturating_add(1)
     }
@@ -148,7 +146,7 @@ impl Range {
         false
     }
 
-    /// Whether the address lies in it.
+    /// Whether the range contains the address.
     pub fn contains(self, address: IpAddr) -> bool {
         Family::of(address) == self.family() && self.first <= address && address <= self.last
     }
@@ -188,8 +186,8 @@ impl Range {
 }
 
 impl Range {
-    /// As people read it: `10.2.2.100-104`, `fd00::64-68`, `10.2.2.250-10.2.3.4`, `10.2.2.7`. Of the last address only
-    /// its last number is written if the others are those of the first.
+    /// The short display form: `10.2.2.100-104`, `fd00::64-68`, `10.2.2.250-10.2.3.4`, `10.2.2.7`. The end is
+    /// abbreviated if only its last group differs from the start.
     pub fn brief(self) -> String {
         let (first, last) = (self.first.to_string(), self.last.to_string());
         if first == last {
@@ -221,7 +219,7 @@ mod tests {
 
     /// R2.11
     #[test]
-    fn an_address_is_written_in_one_way() {
+    fn only_plain_ip_addresses_parse() {
         for text in ["10.0.0.1", "2001:db8::1", "2001:DB8:0::1", "::", "::10.0.0.1", "64:ff9b::10.0.0.1"] {
             assert_eq!(
                 parse(text).map(|address| address.to_string()),
@@ -252,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_of_one_address_is_shown_as_that() {
+    fn a_single_address_range_displays_as_the_address() {
         let range = |last| Range::new([10, 0, 0, 2].into(), [10, 0, 0, last].into()).expect("ordered").to_string();
         assert_eq!((range(2), range(9)), ("10.0.0.2".to_owned(), "10.0.0.2-10.0.0.9".to_owned()));
     }

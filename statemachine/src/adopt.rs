@@ -16,26 +16,26 @@ use crate::object::{PoolId, StatefulSetId};
 /// See [`crate::Action::Adopt`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Adopt {
-    /// From now on no address is chosen, until the end.
+    /// Starts the adoption, and pauses allocation until it ends.
     Begin {
         /// The mode in which the controller is to run.
         mode: Mode,
     },
-    /// Some of what is held, at most [`Adopt::ITEMS_MAX`] items. Each item stands alone.
+    /// A batch of at most [`Adopt::ITEMS_MAX`] existing allocations. Each item is applied independently.
     Held(Vec<AdoptItem>),
     /// All existing allocations have been reported, and waiters resume.
     End,
-    /// Addresses that are in use, each with its user, at most [`Adopt::ITEMS_MAX`]. Their holders lose them.
-    /// An address that is named with its own holder is one that this holder has given up.
+    /// Revokes at most [`Adopt::ITEMS_MAX`] addresses from their holders, each named with its actual user. An address
+    /// that is named with its own holder was given up by that holder.
     Revoke(Vec<(IpAddr, Holder)>),
 }
 
 impl Adopt {
-    /// Most items of one `Held`.
+    /// The maximum number of items in one `Held`.
     pub const ITEMS_MAX: usize = 256;
 }
 
-/// Something that the API says is held.
+/// An existing allocation that the Kubernetes API records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdoptItem {
     /// An address of a pool.
@@ -44,21 +44,21 @@ pub enum AdoptItem {
         pool: PoolId,
         /// The address.
         address: IpAddr,
-        /// Whose it is.
+        /// The holder.
         by: AdoptedBy,
     },
-    /// An Egress, with what it has.
+    /// An Egress with its IPs and their Nodes.
     Egress {
         /// The object.
         put: PutEgress,
-        /// Which of its addresses were chosen by an allocator, not asked for by a user.
+        /// The IPs that an allocator chose, as opposed to those that a user requested.
         chosen: Vec<IpAddr>,
-        /// Where its addresses are.
+        /// The Node of each IP.
         placed: Vec<(IpAddr, Name)>,
     },
 }
 
-/// Whose an adopted address is.
+/// The holder of an adopted address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdoptedBy {
     /// An ordinal of a StatefulSet.

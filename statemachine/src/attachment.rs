@@ -25,7 +25,7 @@ pub struct AttachmentId {
 }
 
 impl AttachmentId {
-    /// What an agent's row remembers of an attachment that has ended.
+    /// The hash under which an agent's row remembers a detached attachment.
     pub fn fingerprint(&self) -> u64 {
         xxh3_64_with_seed(self.container.as_bytes(), xxh3_64(self.interface.as_bytes()))
     }
@@ -44,7 +44,7 @@ pub struct PutAgent {
     pub node: Name,
     /// A random id on the Node's disk.
     pub machine: Name,
-    /// A random id that the Node forgets when it restarts.
+    /// A random ID that changes when the Node reboots.
     pub boot: Name,
 }
 
@@ -64,7 +64,7 @@ pub struct Attach {
     pub id: AttachmentId,
     /// The agent's boot.
     pub boot: Name,
-    /// The Pod. Its `container_id` and `interface` mean nothing here.
+    /// The Pod. Its `container_id` and `interface` are ignored.
     pub pod: PodRef,
     /// The name of the CNI network.
     pub network: Name,
@@ -72,7 +72,7 @@ pub struct Attach {
     pub sandbox: Name,
     /// IPPools by name, in order of preference.
     pub pools: Vec<Name>,
-    /// Addresses asked for by name, at most one of each family.
+    /// Explicitly requested addresses, at most one of each family.
     pub addresses: Vec<IpAddr>,
     /// The labels of the Pod's Namespace, for pools that select Namespaces: R20.3.
     pub namespace_labels: Labels,
@@ -114,7 +114,7 @@ pub struct AgentRow {
 }
 
 impl AgentRow {
-    /// How many ends are remembered: R21.8. That is more than twice the Pods of a usual Node.
+    /// The number of detached attachments to remember: R21.8. It is more than twice the Pods of a typical Node.
     pub const DETACHED_MAX: usize = 256;
 }
 

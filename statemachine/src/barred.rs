@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::Name;
 use crate::object::PoolId;
 
-/// Why a pool is not open to a Namespace for a number of addresses: R20.2, R20.8.
+/// Why a pool denies a Namespace the requested number of addresses: R20.2, R20.8.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Barred {
     /// The pool's selector does not match the labels of the Namespace.
@@ -15,7 +15,7 @@ pub enum Barred {
         pool: PoolId,
         /// The Namespace.
         namespace: Name,
-        /// The selector, as kubectl takes it.
+        /// The selector, in kubectl syntax.
         selector: Name,
     },
     /// The Namespace would hold more of the pool than its quota.
@@ -25,11 +25,11 @@ pub enum Barred {
         pool: PoolId,
         /// The Namespace.
         namespace: Name,
-        /// The most addresses that each Namespace may hold.
+        /// The maximum number of addresses per Namespace.
         quota: u32,
-        /// The addresses that this one holds.
+        /// The number of addresses that the Namespace holds.
         held: u64,
-        /// The addresses that are needed besides.
+        /// The number of additional addresses requested.
         needed: u32,
     },
 }

@@ -23,16 +23,16 @@ pub struct Change {
     pub index: u64,
     /// That entry's time.
     pub at: Millis,
-    /// What made it.
+    /// The cause.
     pub cause: Cause,
-    /// What changed.
+    /// The event.
     pub event: Event,
 }
 
-/// What made a change.
+/// The cause of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
-    /// A command, and what it names: R15.4.
+    /// A command and its target: R15.4.
     Command {
         /// The command's name, such as `Reserve`.
         name: Name,
@@ -41,24 +41,24 @@ pub enum Cause {
         /// Its source, as text.
         source: Name,
     },
-    /// A deadline that was passed, or work that earlier entries left: R15.5.
+    /// An expired deadline, or work left over from earlier entries: R15.5.
     Deadline,
 }
 
-/// What changed.
+/// The content of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// An object was declared, or its declaration changed.
     Put(ObjectId),
     /// An object is gone.
     Deleted(ObjectId),
-    /// An object, or one item of an Egress, waits, or waits for something else than before.
+    /// An object, or one item of an Egress, became pending, or its pending reason changed.
     Waits {
         /// The object.
         object: ObjectId,
         /// For an Egress, which item, from 0.
         item: Option<u32>,
-        /// What it waits for. Only a reservation can wait for several things.
+        /// The pending reasons. Only a reservation can have several.
         waiting: Vec<Waiting>,
     },
     /// An object, or one item of an Egress, no longer waits.
@@ -74,7 +74,7 @@ pub enum Event {
         address: IpAddr,
         /// Its pool.
         pool: PoolId,
-        /// To this holder.
+        /// The new holder.
         holder: Holder,
     },
     /// An address passed to another holder without being freed.
@@ -83,9 +83,9 @@ pub enum Event {
         address: IpAddr,
         /// Its pool now.
         pool: PoolId,
-        /// Who held it.
+        /// The previous holder.
         from: Holder,
-        /// Who holds it.
+        /// The new holder.
         to: Holder,
     },
     /// An address was freed.
@@ -94,9 +94,9 @@ pub enum Event {
         address: IpAddr,
         /// Its pool.
         pool: PoolId,
-        /// Who held it.
+        /// The previous holder.
         holder: Holder,
-        /// It is kept from others until this time, if it cools.
+        /// The end of its cool-down, if it has one.
         cooling_until: Option<Millis>,
     },
     /// A Pod was bound to an ordinal.
@@ -123,7 +123,7 @@ pub enum Event {
         id: StatefulSetId,
         /// The ordinal.
         ordinal: u32,
-        /// Until when it is kept; `None` if the retention ended.
+        /// The end of the retention; `None` if the retention ended.
         until: Option<Millis>,
     },
     /// A cool-down ended.
@@ -131,26 +131,26 @@ pub enum Event {
         /// The address.
         address: IpAddr,
     },
-    /// An Egress address was placed on a Node, from another one or from none.
+    /// An egress IP was assigned or moved to a Node.
     Placed {
         /// The address.
         address: IpAddr,
         /// The Egress.
         egress: Name,
-        /// Where it was.
+        /// The previous Node.
         from: Option<Name>,
-        /// Where it is.
+        /// The new Node.
         to: Name,
         /// Why it moved.
         why: MoveReason,
     },
-    /// An Egress address lost its Node.
+    /// An egress IP lost its Node.
     Unplaced {
         /// The address.
         address: IpAddr,
         /// The Egress.
         egress: Name,
-        /// Where it was.
+        /// The previous Node.
         from: Name,
         /// Why it left.
         why: MoveReason,
@@ -185,11 +185,11 @@ pub enum Event {
         /// The mode in which the controller runs from now on.
         mode: Mode,
     },
-    /// The API says something that the ledger contradicts.
+    /// An allocation in the Kubernetes API contradicts the ledger.
     Conflict(Conflict),
     /// The adoption has ended.
     AdoptionEnded {
-        /// How many conflicts there were.
+        /// The number of conflicts.
         conflicts: u64,
     },
     /// The cluster version changed.
@@ -199,7 +199,7 @@ pub enum Event {
         /// The new cluster version.
         to: Rules,
     },
-    /// A Pod was lost that may still run with an address: R19.2.
+    /// A Pod was deleted, but may still be running with an address: R19.2.
     PodLost {
         /// The address.
         address: IpAddr,
@@ -212,10 +212,10 @@ pub enum Event {
     PodsEnded {
         /// The address.
         address: IpAddr,
-        /// Others get it from this time on, if it was kept for those Pods and cools now.
+        /// The end of the cool-down, if the address was retained for those Pods and now enters one.
         cooling_until: Option<Millis>,
     },
-    /// An operator said that nothing runs on a Node any more: R12.15.
+    /// An operator fenced a Node, confirming that nothing runs on it: R12.15.
     Fenced {
         /// The Node.
         node: Name,
@@ -248,7 +248,7 @@ pub enum Event {
         /// An address that it had, and its Pod. `None` if it was never recorded.
         had: Option<(IpAddr, PodRef)>,
     },
-    /// Another liveness is in effect: R22.4.
+    /// The liveness source changed: R22.4.
     Liveness(Liveness),
     /// The agent of a Node got a session.
     SessionBegun {
@@ -257,7 +257,7 @@ pub enum Event {
         /// The session.
         session: Session,
     },
-    /// A session has another boot, lease or state.
+    /// The boot, lease or state of a session changed.
     SessionChanged {
         /// The Node.
         node: Name,
@@ -302,12 +302,12 @@ pub enum Event {
         node: Name,
         /// The host's MAC address.
         mac: Name,
-        /// Until when the address cools, if it was given up.
+        /// The end of the cool-down, if the address was released.
         cooling_until: Option<Millis>,
     },
 }
 
-/// Why an Egress address moved or left its Node.
+/// Why an egress IP moved or left its Node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveReason {
     /// It had no Node.

@@ -9,39 +9,39 @@ use serde::de::DeserializeOwned;
 
 use crate::Rules;
 
-/// What a value is. The number is written; numbers are never used again for something else.
+/// The type of an encoded value. Its number is stored, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Kind {
     /// A [`Row`](crate::Row) of the ledger.
     Row = 1,
-    /// [`Change`](crate::Change)s of the history that follow one another.
+    /// Consecutive [`Change`](crate::Change)s of the history.
     Changes = 2,
-    /// The store's own record of what it holds.
+    /// The store's metadata.
     Meta = 3,
     /// The first record of a snapshot file.
     SnapshotHeader = 4,
     /// The last record of a snapshot file.
     SnapshotTrailer = 5,
-    /// The index of the history: which changes concern whom.
+    /// A piece of the history index, which finds changes by address or owner.
     Index = 6,
-    /// A value of the audit trail, whose key says which.
+    /// A value of the audit trail. Its key determines its type.
     Trail = 7,
     /// An entry of the log.
     LogEntry = 16,
     /// The vote of a replica.
     LogVote = 17,
-    /// What else a replica keeps beside its log.
+    /// A replica's remaining log state.
     LogState = 18,
-    /// Who a replica is: its cluster and its node id.
+    /// A replica's identity: its cluster and its node ID.
     Identity = 19,
     /// The position of an entry: its log id and the membership in effect.
     Position = 20,
-    /// Entries of the log that follow one another, in an archive.
+    /// Consecutive log entries in an archive.
     LogSegment = 21,
     /// A request between replicas.
     PeerRequest = 32,
-    /// The answer to one.
+    /// The reply to a request between replicas.
     PeerReply = 33,
     /// The outcomes of an entry's commands, as answered to the replica that forwarded them.
     Outcomes = 34,
@@ -71,7 +71,7 @@ pub(crate) fn version_at(versions: &[Rules], in_force: Rules) -> u8 {
 /// Bytes before the payload.
 pub const HEADER_BYTES: usize = 10;
 
-/// The longest payload, in bytes. A header that says more is damaged.
+/// The maximum payload length, in bytes. A header that declares more is corrupt.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Bytes that are not a value of the kind expected, or a value too long to write.
@@ -80,18 +80,18 @@ pub enum CodecError {
     /// Fewer bytes than a header has.
     #[error("truncated frame: {found} bytes, but the header needs {HEADER_BYTES}")]
     Header {
-        /// How many there are.
+        /// The number of bytes found.
         found: usize,
     },
     /// A value of another kind.
     #[error("wrong frame kind: found {found}, expected {} ({expected:?})", *expected as u8)]
     Kind {
-        /// What was expected.
+        /// The expected kind.
         expected: Kind,
         /// The kind byte.
         found: u8,
     },
-    /// Undamaged, and in a format version that this build does not read.
+    /// The value is intact, but this build cannot read its format version.
     #[error("{kind:?} has format version {found}; this build reads versions up to {reads}")]
     Version {
         /// The kind.
@@ -101,32 +101,32 @@ pub enum CodecError {
         /// The newest version that this build reads.
         reads: u8,
     },
-    /// Cut short, or followed by something else.
+    /// The frame is truncated or has trailing bytes.
     #[error("{kind:?} length mismatch: the header declares {said} bytes of payload, found {found}")]
     Length {
         /// The kind.
         kind: Kind,
-        /// Bytes that the header promises.
+        /// The payload length that the header declares.
         said: usize,
-        /// Bytes that follow it.
+        /// The actual payload length.
         found: usize,
     },
-    /// Damaged.
+    /// The checksum does not match.
     #[error("{kind:?} checksum mismatch: computed {found:08x}, stored {said:08x}")]
     Checksum {
         /// The kind.
         kind: Kind,
-        /// As written.
+        /// The stored checksum.
         said: u32,
-        /// As computed.
+        /// The computed checksum.
         found: u32,
     },
-    /// Undamaged, but not a value of this type. Something else wrote it, or a type changed its layout.
+    /// The frame is intact, but does not decode as this type. Another program wrote it, or a type changed its layout.
     #[error("cannot decode {kind:?}: {why}")]
     Payload {
         /// The kind.
         kind: Kind,
-        /// What the decoder says.
+        /// The decoder's error message.
         why: String,
     },
     /// A value that cannot be written: longer than [`PAYLOAD_BYTES_MAX`].
@@ -134,7 +134,7 @@ pub enum CodecError {
     Unwritable {
         /// The kind.
         kind: Kind,
-        /// What the encoder says.
+        /// The encoder's error message.
         why: String,
     },
 }
@@ -150,7 +150,7 @@ fn config() -> impl bincode::config::Config {
     bincode::config::legacy().with_limit::<PAYLOAD_BYTES_MAX>()
 }
 
-/// The frame of a value.
+/// Encodes a value as a frame.
 pub fn encode<T: Serialize + ?Sized>(kind: Kind, value: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(128);
     encode_into(kind, value, &mut bytes)?;
@@ -188,12 +188,12 @@ pub(crate) fn encode_version_into<T: Serialize + ?Sized>(
     Ok(())
 }
 
-/// The value of a frame that fills `bytes`.
+/// Decodes a frame that fills `bytes`.
 pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecError> {
     decode_version(kind, kind.version(), bytes)
 }
 
-/// The value of a frame whose layout has a version of its own.
+/// Decodes a frame whose layout has a version of its own.
 pub(crate) fn decode_version<T: DeserializeOwned>(kind: Kind, version: u8, bytes: &[u8]) -> Result<T, CodecError> {
     let payload = payload(kind, version, bytes)?;
     let (value, used) = bincode::serde::decode_from_slice(payload, config())
@@ -205,7 +205,7 @@ pub(crate) fn decode_version<T: DeserializeOwned>(kind: Kind, version: u8, bytes
     Ok(value)
 }
 
-/// The length of the frame at the beginning of these bytes, header included. It is as the header says, and unchecked.
+/// The unverified length of the first frame in `bytes` according to its header, header included.
 pub fn frame_bytes(bytes: &[u8]) -> Option<usize> {
     let length = bytes.get(2..6)?.try_into().ok().map(u32::from_le_bytes)?;
     usize::try_from(length).ok()?.checked_add(HEADER_BYTES)
@@ -214,7 +214,7 @@ pub fn frame_bytes(bytes: &[u8]) -> Option<usize> {
 /// The error for a frame that is undamaged, and of a newer format version than this build reads. `None` for any other.
 pub fn newer(kind: Kind, bytes: &[u8]) -> Option<CodecError> {
     let reads = kind.version();
-    // The checksum costs much, and is only needed for a version byte that is higher.
+    // The checksum is expensive, and only needed if the version byte is higher.
     let found = *bytes.get(1).filter(|found| **found > reads)?;
     whole(kind, bytes).ok().map(|_| CodecError::Version { kind, found, reads })
 }
@@ -227,8 +227,8 @@ fn payload(kind: Kind, version: u8, bytes: &[u8]) -> Result<&[u8], CodecError> {
     Ok(payload)
 }
 
-/// The payload of a frame, whatever its version. The header is the same in all versions, and its checksum covers the
-/// version byte. So a damaged version byte is not taken for a newer version.
+/// Verifies a frame of any version and returns its payload. All versions have the same header, and the checksum covers
+/// the version byte, so a corrupt version byte is not mistaken for a newer version.
 fn whole(kind: Kind, bytes: &[u8]) -> Result<&[u8], CodecError> {
     let found = bytes.len();
     let (Some(whole), Some(sum)) = (frame_bytes(bytes), bytes.get(6..HEADER_BYTES)) else {
@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_comes_back() {
+    fn a_value_round_trips() {
         let value = ("name".to_owned(), 7u64, vec![1u8, 2, 3]);
         let bytes = encode(Kind::Row, &value).unwrap();
         assert_eq!(decode::<(String, u64, Vec<u8>)>(Kind::Row, &bytes), Ok(value));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_addition_is_refused() {
+    fn truncated_frames_and_trailing_bytes_are_rejected() {
         let bytes = encode(Kind::Row, &("name".to_owned(), 7u64)).unwrap();
         for length in 0..bytes.len() {
             assert!(decode::<(String, u64)>(Kind::Row, &bytes[..length]).is_err(), "{length} bytes");
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_is_wrong() {
+    fn decode_errors_name_the_cause() {
         let mut bytes = encode(Kind::Row, &7u64).unwrap();
         assert_eq!(decode::<u64>(Kind::Row, &bytes[..9]), Err(CodecError::Header { found: 9 }));
         assert_eq!(decode::<u64>(Kind::Meta, &bytes), Err(CodecError::Kind { expected: Kind::Meta, found: 1 }));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_told_from_damage() {
+    fn a_newer_version_is_distinguished_from_corruption() {
         let version = |version| {
             let mut bytes = Vec::new();
             encode_version_into(Kind::LogEntry, version, &7u64, &mut bytes).unwrap();
@@ -323,12 +323,12 @@ mod tests {
     }
 
     #[test]
-    fn values_are_written_as_of_the_rules_in_force() {
+    fn the_format_version_follows_the_cluster_version() {
         assert_eq!([1, 2, 3, 4, 5].map(|rules| version_at(&[1, 3, 4], rules)), [1, 1, 2, 3, 3]);
     }
 
     #[test]
-    fn what_is_too_long_is_not_written() {
+    fn an_oversized_value_is_not_encoded() {
         let mut bytes = vec![1, 2];
         let long = vec![0u8; PAYLOAD_BYTES_MAX];
         assert!(matches!(encode_into(Kind::Row, &long, &mut bytes), Err(CodecError::Unwritable { .. })));
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_in_the_payload_that_is_not_there_is_refused_without_reserving_it() {
+    fn a_false_length_in_the_payload_is_rejected_without_allocating() {
         let mut bytes = encode(Kind::Row, &(u64::MAX, 0u64)).unwrap();
         let sum = checksum(&bytes);
         bytes[6..10].copy_from_slice(&sum.to_le_bytes());

@@ -15,7 +15,7 @@ use crate::object::{PoolId, PoolKind};
 use crate::settings::Policy;
 use crate::{Family, Millis, Name, Range, Revision, Rules};
 
-/// One item of `ipRanges`, as written. Which addresses it gives: R2.2 and the rules after it.
+/// One item of `ipRanges`, as written. R2.2 and the following rules define its allocatable addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeSpec {
     /// `{cidr}`.
@@ -27,7 +27,7 @@ pub enum RangeSpec {
 /// `subnetInfo`, as written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subnet {
-    /// The gateway's address, which no owner is given.
+    /// The gateway's address, which is never allocated.
     pub gateway: Name,
     /// 1..=31 for IPv4, 1..=127 for IPv6.
     pub prefix_length: u32,
@@ -42,7 +42,7 @@ pub struct PutPool {
     pub pool: PoolId,
     /// The object's UID. Another UID under the same name means another object.
     pub uid: Name,
-    /// In the order in which they are given from. At least one.
+    /// The ranges, in allocation order. At least one.
     pub ranges: Vec<RangeSpec>,
     /// An IPPool must have one, and its `gateway` and `prefix_length` never change.
     pub subnet: Option<Subnet>,
@@ -50,18 +50,18 @@ pub struct PutPool {
     pub node_selector: Selector,
     /// How long a freed address is kept from other owners, in milliseconds: R4.3.
     pub cool_down: Millis,
-    /// Whether others wait for a cooling address, even if no other one is left: R4.21.
+    /// Whether the cool-down holds even if the pool has no other free address: R4.21.
     pub strict: bool,
-    /// Which Namespaces may be given addresses of it, and how many.
+    /// The pool's Namespace selector and quota.
     pub tenants: Tenants,
 }
 
-/// Which Namespaces may be given addresses of a pool, and how many: R20.1.
+/// The Namespaces that may allocate from a pool, and their quota: R20.1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenants {
     /// The labels that a Namespace must have. An empty selector matches every Namespace.
     pub namespaces: Selector,
-    /// The most addresses that each Namespace may hold. `None`: any number.
+    /// The maximum number of addresses per Namespace. `None` means no limit.
     pub quota: Option<u32>,
 }
 
@@ -132,9 +132,9 @@ pub struct DeletePool {
 pub enum Retention {
     /// Until the StatefulSet is deleted. Not for `when_deleted`.
     Retain,
-    /// Not at all.
+    /// Released immediately.
     Release,
-    /// For so many milliseconds.
+    /// For this many milliseconds.
     After(Millis),
 }
 
@@ -154,11 +154,11 @@ pub struct Reserve {
     pub id: StatefulSetId,
     /// The StatefulSet's UID. Another UID takes the reservation over: R6.15.
     pub uid: Name,
-    /// What is wanted.
+    /// The requested addresses and policies.
     pub spec: ReserveSpec,
 }
 
-/// What a StatefulSet wants.
+/// The IPAM request of a StatefulSet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReserveSpec {
     /// The first wanted ordinal.
@@ -169,13 +169,13 @@ pub struct ReserveSpec {
     pub pools: Vec<Name>,
     /// Fixed addresses: R5.16.
     pub fixed: Vec<IpAddr>,
-    /// How many addresses behind the block others get only when nothing else is left: R4.10.
+    /// The number of addresses after the block that others get only if nothing else is free: R4.10.
     pub headroom: u32,
-    /// Whether scattered addresses will do.
+    /// Whether the addresses must be contiguous.
     pub contiguity: Contiguity,
-    /// For ordinals that are no longer wanted.
+    /// The retention of ordinals after a scale-down.
     pub when_scaled: Retention,
-    /// For all ordinals once the StatefulSet is gone. `Release` or `After`.
+    /// The retention of all ordinals after the StatefulSet is deleted. `Release` or `After`.
     pub when_deleted: Retention,
     /// Whether the rollout is complete, so that no Pod of an old template can start any more.
     pub rolled_out: bool,
@@ -184,15 +184,15 @@ pub struct ReserveSpec {
 }
 
 impl ReserveSpec {
-    /// The most pools that it may name.
+    /// The maximum number of pools.
     pub const POOLS_MAX: usize = 16;
-    /// The most fixed addresses, of both families together.
+    /// The maximum number of fixed addresses, of both families together.
     pub const FIXED_MAX: usize = 4_096;
-    /// The most addresses of headroom.
+    /// The maximum headroom, in addresses.
     pub const HEADROOM_MAX: u32 = 65_536;
-    /// The most labels of its Namespace.
+    /// The maximum number of Namespace labels.
     pub const LABELS_MAX: usize = 64;
-    /// The most reservations of one Namespace.
+    /// The maximum number of reservations per Namespace.
     pub const PER_NAMESPACE_MAX: usize = 10_000;
 
     /// The wanted ordinals: R5.3.
@@ -226,11 +226,11 @@ pub struct ReleaseReservation {
 pub struct ReleaseRetained {
     /// The reservation.
     pub id: StatefulSetId,
-    /// Which ordinal. `None`: all that nobody needs.
+    /// The ordinal. `None` means all spare ordinals.
     pub ordinal: Option<u32>,
 }
 
-/// Who is to hold an address.
+/// The requester of an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Owner {
     /// Anything with a name, such as a VM or an appliance.
@@ -253,7 +253,7 @@ impl Owner {
         }
     }
 
-    /// The owner as a holder of addresses that this source asked for.
+    /// The [`Holder`] for addresses that `source` requested for this owner.
     pub fn holder(&self, source: &Source) -> Holder {
         let source = source.clone();
         match self {
@@ -272,19 +272,17 @@ pub struct PodOwner {
     pub name: Name,
     /// UID. Never empty.
     pub uid: Name,
-    /// The sandbox that asked, if it is known.
+    /// The container ID of the requesting sandbox, if known.
     pub container_id: Option<Name>,
     /// The interface inside the sandbox, if it is known.
     pub interface: Option<Name>,
     /// The StatefulSet that it belongs to, if to any, and its ordinal there.
     pub ordinal: Option<(StatefulSetId, u32)>,
-    /// The labels of its Namespace, for pools that select Namespaces: R20.3. They mean nothing for a Pod of a
-    /// StatefulSet.
+    /// The labels of its Namespace, for pools that select Namespaces: R20.3. Ignored for a Pod of a StatefulSet.
     pub namespace_labels: Labels,
 }
 
 impl PodOwner {
-    /// The Pod alone, without its ordinal.
     pub(crate) fn reference(&self) -> PodRef {
         PodRef {
             namespace: self.namespace.clone(),
@@ -299,15 +297,15 @@ impl PodOwner {
 /// See [`Action::Grant`](crate::Action::Grant).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Who is to hold it.
+    /// The owner to allocate for.
     pub owner: Owner,
-    /// Which kind the pools are of.
+    /// The kind of the pools.
     pub kind: PoolKind,
     /// Pools by name, in order of preference. One address of each family named is granted. For a Pod of a StatefulSet,
     /// the pools that its own annotation names: they determine which of the ordinal's addresses it uses (R7.8).
     pub pools: Vec<Name>,
-    /// Addresses asked for by name, at most one of each family. For a family without one, the search finds one.
-    /// For a Pod of a StatefulSet, the addresses that it runs with: R25.8.
+    /// Explicitly requested addresses, at most one of each family. Other families are allocated automatically. For a
+    /// Pod of a StatefulSet, the addresses that it runs with: R25.8.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -332,9 +330,9 @@ impl fmt::Display for OwnerRef {
 /// See [`Action::ReleaseGrant`](crate::Action::ReleaseGrant).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseGrant {
-    /// Who holds it.
+    /// The owner.
     pub owner: OwnerRef,
-    /// The owner's UID. What an owner with another UID holds is left alone.
+    /// The owner's UID. The addresses of an owner with another UID are not released.
     pub uid: Name,
     /// If set, only what was granted at this revision is released.
     pub revision: Option<Revision>,
@@ -392,9 +390,9 @@ pub struct PutNode {
     pub labels: BTreeMap<Name, Name>,
     /// Whether it is `Ready`.
     pub ready: bool,
-    /// Its own capacity for Egress addresses, if it says one. It is clamped to 0 to [`CAPACITY_MAX`]: R11.2.
+    /// Its own capacity for egress IPs, if it says one. It is clamped to 0 to [`CAPACITY_MAX`]: R11.2.
     pub capacity: Option<i64>,
-    /// Whether its kubelet ends Pods that are gone: R19.6.
+    /// The kubelet's state, which determines whether deleted Pods are terminated: R19.6.
     pub kubelet: Kubelet,
 }
 
@@ -405,14 +403,14 @@ pub enum Extended {
     Pool {
         /// The pool.
         put: PutPool,
-        /// What it must not give: at most [`Extended::EXCLUDE_MAX`] ranges, which may overlap.
+        /// The addresses never to allocate: at most [`Extended::EXCLUDE_MAX`] ranges, which may overlap.
         exclude: Vec<Range>,
     },
     /// A Node with its addresses.
     Node {
         /// The Node.
         put: PutNode,
-        /// At most [`Extended::ADDRESSES_MAX`] addresses, which no pool gives.
+        /// At most [`Extended::ADDRESSES_MAX`] addresses, which no pool allocates.
         addresses: Vec<IpAddr>,
     },
     /// An Egress whose addresses go to different zones: R11.44.
@@ -426,17 +424,18 @@ impl Extended {
     pub const ADDRESSES_MAX: usize = 256;
 }
 
-/// The most Egress IPs that a Node can host: R11.2.
+/// The most egress IPs that a Node can host: R11.2.
 pub const CAPACITY_MAX: i64 = 255;
 
-/// What a Node's kubelet does about Pods whose objects are gone: R19.6.
+/// The state of a Node's kubelet, which determines whether deleted Pods are terminated: R19.6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kubelet {
-    /// It ends them: the Node's condition `Ready` is `True` now. Unlike [`PutNode::ready`], this has no delay.
+    /// The Node's `Ready` condition is `True`, so deleted Pods are terminated. Unlike [`PutNode::ready`], this has no
+    /// delay.
     Ready,
-    /// Nobody hears of it, so they may go on.
+    /// The kubelet is unreachable, so deleted Pods may still be running.
     Silent,
-    /// Nobody hears of it, and an operator said by the taint `node.kubernetes.io/out-of-service` that nothing runs.
+    /// The kubelet is unreachable, and the taint `node.kubernetes.io/out-of-service` confirms that nothing runs.
     OutOfService,
 }
 
@@ -483,7 +482,7 @@ pub struct LosePod {
     pub uid: Name,
     /// The Node on which it ran. `None` if that is not known.
     pub node: Option<Name>,
-    /// How long a kubelet that is ready may take to end it, in milliseconds.
+    /// The time that a ready kubelet may take to terminate it, in milliseconds.
     pub grace: Millis,
 }
 
@@ -510,7 +509,7 @@ pub struct Unpin {
 /// See [`Action::Rebalance`](crate::Action::Rebalance).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebalance {
-    /// Most moves; 1..=256.
+    /// The maximum number of moves; 1..=256.
     pub max_moves: u32,
     /// The revision at which the moves were planned. If a placement changed since, the command is refused.
     pub at: Option<Revision>,
@@ -538,7 +537,7 @@ pub struct PutSettings {
     pub rules_hold: Option<Rules>,
     /// See [`Settings::lost_pod_age`](crate::row::Settings::`lost_pod_age`).
     pub lost_pod_age: Option<Millis>,
-    /// Change them even if Egress addresses lose their Node.
+    /// Change them even if egress IPs lose their Node.
     pub force: bool,
 }
 
@@ -572,14 +571,14 @@ pub struct Gone {
 pub struct Observe {
     /// An IPPool.
     pub pool: Name,
-    /// What others hold in it now, and what anyone reserved for a StatefulSet, as far as the ledger does not know.
+    /// Other allocators' allocations, and anyone's StatefulSet reservations, that the ledger does not have yet.
     pub entries: Vec<Observed>,
     /// Addresses that others held, and hold no longer.
     pub gone: Vec<IpAddr>,
 }
 
 impl Observe {
-    /// Whether it says nothing.
+    /// Whether it reports no change.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.gone.is_empty()
     }
@@ -590,7 +589,7 @@ impl Observe {
 pub struct Observed {
     /// The address.
     pub address: IpAddr,
-    /// Its owner, in the words of that allocator.
+    /// Its owner, as that allocator names it.
     pub owner: Name,
     /// The ordinal that it is reserved for, if it is reserved for a StatefulSet.
     pub ordinal: Option<(StatefulSetId, u32)>,

@@ -15,16 +15,16 @@ use crate::{Name, codec};
 pub struct Conflict {
     /// The address.
     pub address: IpAddr,
-    /// The pool to which it belongs, as the API says.
+    /// The pool, according to the API.
     pub pool: PoolId,
-    /// Who holds it, as the API says.
+    /// The holder, according to the API.
     pub claimed_by: Holder,
-    /// Why that one does not hold it.
+    /// Why the claim was not imported.
     pub why: ConflictReason,
 }
 
 impl Conflict {
-    /// Distinguishes conflicts that the ledger does not keep whole: R16.13.
+    /// A hash that identifies a conflict that the ledger does not store in full: R16.13.
     pub fn fingerprint(&self) -> u64 {
         let bytes = codec::encode(codec::Kind::Row, self).unwrap_or_default();
         xxhash_rust::xxh3::xxh3_64(&bytes)
@@ -46,12 +46,12 @@ impl fmt::Display for Conflict {
 pub enum ConflictReason {
     /// Someone else holds it. The first claimant keeps an address.
     Held {
-        /// Who.
+        /// The current holder.
         by: Holder,
     },
     /// There is no such pool.
     UnknownPool,
-    /// The pool does not give this address now.
+    /// The address is not allocatable from the pool.
     Outside,
     /// The ordinal has another address of the family, and the API names no Pod that runs with this one.
     OrdinalHolds {
@@ -84,7 +84,7 @@ pub enum ConflictReason {
     },
     /// Someone else held it in a restored ledger, and has lost it: R16.38.
     Revoked {
-        /// Who.
+        /// The previous holder.
         from: Holder,
     },
 }

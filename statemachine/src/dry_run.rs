@@ -4,7 +4,7 @@
 
 use crate::{Applied, Command, Entry, Ledger, Millis};
 
-/// A copy of the ledger, and a log for it alone. Its clock stands still.
+/// A private copy of the ledger with its own log. Its clock does not advance.
 #[derive(Debug)]
 pub struct DryRun {
     ledger: Ledger,
@@ -13,7 +13,7 @@ pub struct DryRun {
 }
 
 impl DryRun {
-    /// Goes on after the entry at `index`. `now` is the time that a leader would put on the next one.
+    /// Starts after the entry at `index`. `now` is the time that a leader would put on the next entry.
     pub fn new(ledger: Ledger, index: u64, now: Millis) -> DryRun {
         DryRun { ledger, index, now }
     }
@@ -23,7 +23,7 @@ impl DryRun {
         &self.ledger
     }
 
-    /// Applies commands as one entry. It has no term, so a command that is meant for one is refused.
+    /// Applies commands as one entry. It has no term, so a command with `only_in_term` is rejected.
     pub fn propose(&mut self, commands: Vec<Command>) -> Applied {
         self.index += 1;
         self.ledger.apply(&Entry { index: self.index, term: 0, proposed_at: self.now, commands })

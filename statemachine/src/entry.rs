@@ -29,14 +29,14 @@ pub struct Entry {
     pub term: u64,
     /// The time of the leader that proposed it: R1.7.
     pub proposed_at: Millis,
-    /// They are applied in order, and each stands alone.
+    /// The commands, applied in order and independently.
     pub commands: Vec<Command>,
 }
 
 /// An action and its source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Who asks for it. What another source declared is not overwritten: R1.12.
+    /// The sender. An object that another source manages is not overwritten: R1.12.
     pub source: Source,
     /// If set, the command is refused in an entry of any other term (`StaleTerm`). The bridge's commands carry the term
     /// in which their replica won, so that the late command of a deposed leader changes nothing.
@@ -52,9 +52,9 @@ pub enum Action {
     PutPool(PutPool),
     /// Deletes a pool. One that has addresses held is retired.
     DeletePool(DeletePool),
-    /// Declares what a StatefulSet needs.
+    /// Declares a StatefulSet's reservation.
     Reserve(Reserve),
-    /// The StatefulSet is gone.
+    /// Releases the reservation of a deleted StatefulSet.
     ReleaseReservation(ReleaseReservation),
     /// Gives an owner an address, or binds a StatefulSet's Pod to its ordinal.
     Grant(Grant),
@@ -62,17 +62,17 @@ pub enum Action {
     ReleaseGrant(ReleaseGrant),
     /// Declares an Egress.
     PutEgress(PutEgress),
-    /// The Egress is gone.
+    /// Deletes an Egress.
     DeleteEgress(DeleteEgress),
     /// Declares a Node.
     PutNode(PutNode),
-    /// The Node is gone.
+    /// Deletes a Node.
     DeleteNode(DeleteNode),
-    /// Empties a Node of Egress addresses and keeps it empty.
+    /// Empties a Node of egress IPs and keeps it empty.
     Drain(Drain),
     /// Ends a drain.
     Undrain(Undrain),
-    /// Moves one Egress address to a Node, once, and keeps it from `Rebalance`.
+    /// Moves one egress IP to a Node, once, and keeps it from `Rebalance`.
     Pin(Pin),
     /// Ends a pin; moves nothing.
     Unpin(Unpin),
@@ -82,25 +82,25 @@ pub enum Action {
     PutSettings(PutSettings),
     /// Deletes rows of one source that a complete list of that source no longer has.
     Sweep(Sweep),
-    /// What an observer saw in a pool that others allocate from too.
+    /// Records another allocator's allocations in a shared pool.
     Observe(Observe),
-    /// Makes what an API already says the ledger's state, on a first start.
+    /// Imports the existing allocations from the Kubernetes API on a first start.
     Adopt(Adopt),
     /// Raises the cluster version. Only a leader proposes it, once all members support the new version.
     RaiseRules(RaiseRules),
-    /// An operator says that nothing runs on a Node any more.
+    /// Records an operator's confirmation that nothing runs on a Node.
     Fence(Fence),
-    /// A Pod's object is gone, and its containers may still run. It frees nothing.
+    /// Records a deleted Pod whose containers may still be running. It releases nothing.
     LosePod(LosePod),
-    /// Frees what a StatefulSet, or a previous one, has and nobody needs.
+    /// Releases the spare retained addresses of a StatefulSet, or of a previous one of that name.
     ReleaseRetained(ReleaseRetained),
     /// Accepts the agent of a Node.
     PutAgent(PutAgent),
-    /// The agent of a Node without attachments is uninstalled.
+    /// Unregisters the agent of a Node without attachments.
     DeleteAgent(DeleteAgent),
     /// Gives an interface of a Pod's sandbox its addresses.
     Attach(Attach),
-    /// An interface of a Pod's sandbox is gone.
+    /// Records that an interface of a Pod's sandbox was removed.
     Detach(Detach),
     /// Begins, changes or ends sessions of agents. Only a leader proposes it, because fencing rests on it.
     PutSessions(PutSessions),
@@ -139,7 +139,7 @@ impl Action {
         }
     }
 
-    /// What the command names, for the cause of its changes: R15.4.
+    /// The name of the command's target, for the cause of its changes: R15.4.
     pub(crate) fn object(&self) -> String {
         match self {
             Action::PutPool(put) | Action::Extended(Extended::Pool { put, .. }) => put.pool.name.to_string(),

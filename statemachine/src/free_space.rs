@@ -21,26 +21,25 @@ pub use pass::{Own, Pass};
 /// Consecutive addresses of one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// The lowest.
+    /// The first address.
     pub first: IpAddr,
-    /// How many; at least 1.
+    /// The number of addresses; at least 1.
     pub count: u32,
 }
 
-/// The addresses of one pool: which are held, which are cooling, and which are someone's headroom.
+/// The state of one pool's addresses: held, cooling, or a reservation's headroom.
 ///
-/// Headroom is specified by the last address of a block, the block's owner, and how many addresses are wanted behind
-/// it. Which addresses these are follows from what is held: those behind the block, up to the next one that is held. So
-/// no address can be the headroom of two reservations, whatever is held, freed and declared, and in whatever order.
+/// Headroom is specified by a block's last address, its owner and a count. It covers the addresses after the block, up
+/// to the next held one. So no address is ever the headroom of two reservations, whatever the order of updates.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FreeSpace {
-    /// The ranges, in the order in which addresses are given from them.
+    /// The ranges, in allocation order.
     spans: Vec<Span>,
     /// Positions in `spans`, by ascending address.
     by_address: Vec<u32>,
-    /// The addresses that cool, the longest first.
+    /// The addresses in cool-down, oldest first.
     cooling: BTreeSet<(Millis, IpAddr)>,
-    /// The addresses that nobody holds and that are not free either: R4.22.
+    /// The addresses that are neither held nor free: R4.22.
     closed: BTreeSet<IpAddr>,
     used: u128,
     total: u128,
@@ -58,7 +57,7 @@ impl FreeSpace {
         FreeSpace { spans, by_address, cooling: BTreeSet::new(), closed: BTreeSet::new(), used: 0, total, idle: 0 }
     }
 
-    /// The address is held from now on. `false` if it already was, or is not one of the pool.
+    /// Marks an address as held. Returns `false` if it already was, or is outside the pool.
     pub fn hold(&mut self, address: IpAddr) -> bool {
         let held = self.span_mut(address).is_some_and(|span| span.hold(number(address)));
         self.used += u128::from(held);
@@ -66,7 +65,7 @@ impl FreeSpace {
         held
     }
 
-    /// The address is free from now on. `false` if it already was, or is not one of the pool.
+    /// Marks an address as free. Returns `false` if it already was, or is outside the pool.
     pub fn release(&mut self, address: IpAddr) -> bool {
         let released = self.span_mut(address).is_some_and(|span| span.release(number(address)));
         self.used -= u128::from(released);
@@ -82,7 +81,7 @@ impl FreeSpace {
         }
     }
 
-    /// An address is no longer cooling, as it was since this time.
+    /// Ends the cool-down of an address that began at `since`.
     pub fn uncool(&mut self, address: IpAddr, since: Millis) {
         if let Some(span) = self.span_mut(address) {
             span.uncool(number(address));
@@ -90,21 +89,21 @@ impl FreeSpace {
         }
     }
 
-    /// Keeps a free address of the pool from everybody. It counts as held until it is opened.
+    /// Makes a free address unavailable to everyone. It counts as held until it is reopened.
     pub fn close(&mut self, address: IpAddr) {
         if self.hold(address) {
             self.closed.insert(address);
         }
     }
 
-    /// Ends that an address is closed.
+    /// Makes a closed address available again.
     pub fn reopen(&mut self, address: IpAddr) {
         if self.closed.remove(&address) {
             self.release(address);
         }
     }
 
-    /// These addresses are leaving from now on, and no others: R3.23. Parts outside the pool's ranges are ignored.
+    /// Replaces the set of leaving addresses: R3.23. Parts outside the pool's ranges are ignored.
     pub fn set_leaving(&mut self, leaving: &[Range]) {
         for span in &mut self.spans {
             let parts = leaving.iter().filter_map(|range| span.range.intersection(*range));
@@ -113,8 +112,8 @@ impl FreeSpace {
         }
     }
 
-    /// These addresses are withheld from now on, and no others: R25.2. Parts outside the pool's ranges are ignored.
-    /// Returns whether that changes anything.
+    /// Replaces the set of withheld addresses: R25.2. Parts outside the pool's ranges are ignored. Returns whether it
+    /// changed.
     pub fn set_withheld(&mut self, withheld: &[Range]) -> bool {
         let mut is_changed = false;
         for span in &mut self.spans {
@@ -128,7 +127,7 @@ impl FreeSpace {
         is_changed
     }
 
-    /// The same for one address, which leaves the others as they are.
+    /// Sets whether one address is withheld. Returns whether that changed.
     pub fn set_address_withheld(&mut self, address: IpAddr, is_withheld: bool) -> bool {
         let Some(span) = self.span_mut(address) else { return false };
         let before = span.idle.count();
@@ -148,7 +147,7 @@ impl FreeSpace {
         self.list_runs(|span| &span.withheld)
     }
 
-    /// Those of them that are not held.
+    /// The withheld addresses that are not held, ascending.
     pub fn list_idle(&self) -> impl Iterator<Item = Range> + '_ {
         self.list_runs(|span| &span.idle)
     }
@@ -167,14 +166,14 @@ impl FreeSpace {
         self.idle
     }
 
-    /// A block of this owner ends here, and wants so many addresses of headroom behind it.
+    /// Records that a block of `owner` ends at `last`, and wants `want` addresses of headroom after it.
     pub fn set_tail(&mut self, last: IpAddr, owner: &StatefulSetId, want: u32) {
         if let Some(span) = self.span_mut(last) {
             span.set_tail(number(last), owner, want);
         }
     }
 
-    /// No block ends here.
+    /// Removes the headroom of the block that ends at `last`.
     pub fn remove_tail(&mut self, last: IpAddr) {
         if let Some(span) = self.span_mut(last) {
             span.remove_tail(number(last));
@@ -207,12 +206,12 @@ impl FreeSpace {
         self.span(address).is_some_and(|span| span.leaving.contains(number(address)))
     }
 
-    /// Whose headroom it is, if it is anyone's.
+    /// The reservation whose headroom contains the address, if any.
     pub fn headroom_owner(&self, address: IpAddr) -> Option<&StatefulSetId> {
         self.span(address)?.headroom_owner(number(address))
     }
 
-    /// The headroom behind a block that ends here.
+    /// The headroom after the block that ends at `last`.
     pub fn headroom_behind(&self, last: IpAddr) -> Option<Range> {
         let span = self.span(last)?;
         let (first, last) = span.headroom_behind(number(last))?;
@@ -220,8 +219,8 @@ impl FreeSpace {
         Range::new(family.address(first)?, family.address(last)?)
     }
 
-    /// Whether the owner of a block that ends here can have so many addresses right behind it. They must be free, in
-    /// the same range, and neither leaving, nor cooling, nor another's headroom.
+    /// Whether the block that ends at `last` can grow by `count` addresses. They must be free, in the same range, and
+    /// neither leaving, nor cooling, nor another's headroom.
     pub fn is_open_behind(&self, last: IpAddr, count: u128) -> bool {
         self.span(last).is_some_and(|span| span.is_open_behind(number(last), count))
     }
@@ -231,7 +230,7 @@ impl FreeSpace {
         self.span(address).map(|span| span.range)
     }
 
-    /// The usable ranges, in the order in which addresses are given from them.
+    /// The usable ranges, in allocation order.
     pub fn ranges(&self) -> impl Iterator<Item = Range> + '_ {
         self.spans.iter().map(|span| span.range)
     }
@@ -314,7 +313,7 @@ impl FreeSpace {
         }
     }
 
-    /// `n` addresses wherever they are: the lowest that do not cool, then those that have cooled the longest (R4.25).
+    /// Picks `n` scattered addresses: the lowest that are not cooling, then the longest cooled (R4.25).
     fn longest_cooled(&self, layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<Vec<Run>> {
         let wanted = usize::try_from(n).ok()?;
         let mut found: BTreeSet<(usize, IpAddr)> = BTreeSet::new();
@@ -351,7 +350,6 @@ impl FreeSpace {
     }
 }
 
-/// The first address of the lowest block of `n` addresses, in the first range that has one.
 fn lowest_block(layers: &[(&Span, Cow<'_, RunSet>)], n: u128) -> Option<IpAddr> {
     layers.iter().find_map(|(span, layer)| span.range.family().address(layer.lowest_run(n, 0)?))
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Name;
 use crate::object::{Source, StatefulSetId};
 
-/// A Pod. The sandbox and the interface are known only if the CNI plugin asked.
+/// A Pod. The sandbox and the interface are known only for requests from the CNI plugin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PodRef {
     /// Namespace.
@@ -16,13 +16,13 @@ pub struct PodRef {
     pub name: Name,
     /// UID.
     pub uid: Name,
-    /// The sandbox that asked.
+    /// The container ID of the requesting sandbox.
     pub container_id: Option<Name>,
     /// The interface inside the sandbox.
     pub interface: Option<Name>,
 }
 
-/// Who holds an address.
+/// The holder of an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Holder {
     /// An ordinal of a reservation.
@@ -31,7 +31,7 @@ pub enum Holder {
         id: StatefulSetId,
         /// The ordinal.
         ordinal: u32,
-        /// It was replaced by another one, and is kept while a Pod may use it: R5.1.
+        /// Whether the address was superseded, and is only kept while a Pod may use it: R5.1.
         former: bool,
     },
     /// A named owner.
@@ -40,14 +40,14 @@ pub enum Holder {
         name: Name,
         /// Its UID; may be empty.
         uid: Name,
-        /// Which source asked for the address.
+        /// The source that requested the address.
         source: Source,
     },
     /// A Pod outside any reservation.
     Pod {
         /// The Pod.
         pod: PodRef,
-        /// Which source asked for the address.
+        /// The source that requested the address.
         source: Source,
     },
     /// An Egress.
@@ -57,13 +57,13 @@ pub enum Holder {
     },
     /// Another allocator of the same pool: R14.9.
     Observed {
-        /// The owner, in the words of that allocator.
+        /// The owner, as that allocator names it.
         owner: Name,
     },
 }
 
 impl Holder {
-    /// The Namespace whose holder it is. Other holders belong to none: R20.5.
+    /// The holder's Namespace. Only ordinals and Pods have one: R20.5.
     pub fn namespace(&self) -> Option<&Name> {
         match self {
             Holder::Ordinal { id, .. } => Some(&id.namespace),

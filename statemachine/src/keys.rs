@@ -6,11 +6,10 @@ use crate::Name;
 use crate::attachment::AttachmentId;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 
-/// A part of a key. Its bytes sort as its values do, and the bytes of no value begin with those of another.
+/// A key component. Its encoding preserves order, and is prefix-free.
 pub(crate) trait KeyBytes: Sized {
-    /// Appends it.
     fn put(&self, bytes: &mut Vec<u8>);
-    /// Reads what `put` wrote, and leaves what follows.
+    /// Reads what `encode_to` wrote, and leaves the rest.
     fn take(rest: &mut &[u8]) -> Option<Self>;
 }
 

@@ -25,13 +25,13 @@ use crate::settings::{Policy, Settings};
 use crate::witness::Witnesses;
 use crate::{Name, Rules};
 
-/// A kind of row: where its rows are among the tables, and what its keys and rows are among those of all kinds.
+/// A row type, with its table and its conversions to [`Key`] and [`Row`].
 pub trait Kind: Clone + PartialEq + Sized {
-    /// What names a row of this kind.
+    /// The key type of this kind.
     type Key: Ord + Clone;
-    /// The key among those of all kinds.
+    /// Wraps a key in [`Key`].
     fn key(key: Self::Key) -> Key;
-    /// The row among those of all kinds.
+    /// Wraps the row in [`Row`].
     fn row(self) -> Row;
     /// Puts a row into its table, or removes it. Returns the row that was there.
     fn set(tables: &mut Tables, key: &Self::Key, row: Option<&Self>) -> Option<Self>;
@@ -42,7 +42,6 @@ pub trait Kind: Clone + PartialEq + Sized {
 pub(crate) trait Table<K, R> {
     fn set(&mut self, key: &K, row: Option<&R>) -> Option<R>;
     fn copy(&self, key: &K) -> Option<R>;
-    /// The rows from a key on, ascending.
     fn copies(&self, from: Bound<K>) -> impl Iterator<Item = (K, R)>;
 }
 
@@ -80,7 +79,6 @@ impl<K: Pack + Ord + Clone, R: Pack> Table<K, R> for PackedMap<K, R> {
     }
 }
 
-/// A kind of row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KindName {
     /// The tag that its rows are stored under.
@@ -99,7 +97,6 @@ macro_rules! row_kinds {
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Row { $( #[doc = concat!("See [`Key::", stringify!($kind), "`].")] $kind($row), )* }
 
-        /// The kinds, in the order of their declaration.
         pub(crate) const KINDS: &[KindName] = &[ $( KindName { tag: $tag, name: stringify!($kind) }, )* ];
 
         /// All rows, by kind. The ledger changes them through its transactions alone.
@@ -168,12 +165,12 @@ macro_rules! row_kinds {
                 match self { $( Key::$kind(_) => stringify!($kind), )* }
             }
 
-            /// Appends what is stored behind the tag.
+            /// Appends the part of the stored key that follows the tag.
             pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
                 match self { $( Key::$kind(key) => key.put(bytes), )* }
             }
 
-            /// The key with this tag that the bytes behind it name.
+            /// Decodes a key from its tag and the bytes after it.
             pub(crate) fn decode(tag: u8, rest: &mut &[u8]) -> Option<Key> {
                 match tag { $( $tag => <$key as KeyBytes>::take(rest).map(Key::$kind), )* _ => None }
             }
@@ -192,7 +189,7 @@ macro_rules! row_kinds {
                 match self { $( Row::$kind(_) => stringify!($kind), )* }
             }
 
-            /// The frame of the row as it is stored under these rules.
+            /// Encodes the row in the layout of this cluster version.
             pub fn encode(&self, in_force: Rules) -> Result<Vec<u8>, CodecError> {
                 let mut bytes = Vec::with_capacity(128);
                 match self {
@@ -214,17 +211,17 @@ macro_rules! row_kinds {
 row_kinds! {
     /// The ledger's position.
     0 Clock(()) clocks: Clock in BTreeMap;
-    /// What an operator can set.
+    /// The cluster-wide settings.
     1 Settings(()) all_settings: Settings in BTreeMap;
     /// Declared pools.
     2 Pool(PoolId) pools: PoolRow in BTreeMap;
     /// When an address of a pool was last granted or freed.
     3 PoolUse(PoolId) pool_uses: PoolUse in BTreeMap;
-    /// What is left of deleted pools.
+    /// Deleted pools that still have allocated addresses.
     4 Retired(PoolId) retired: RetiredRow in BTreeMap;
-    /// Who holds which address.
+    /// The holder of each allocated address.
     5 Grant(IpAddr) grants: GrantRow in PackedMap;
-    /// Freed addresses that cool.
+    /// Released addresses in cool-down.
     6 Cooling(IpAddr) cooling: CoolingRow in PackedMap;
     /// StatefulSets' reservations.
     7 Reservation(StatefulSetId) reservations: ReservationRow in BTreeMap;
@@ -232,15 +229,15 @@ row_kinds! {
     8 Ordinal((StatefulSetId, u32)) ordinals: OrdinalRow in PackedMap;
     /// Egresses.
     9 Egress(Name) egresses: EgressRow in BTreeMap;
-    /// What of an Egress's declaration the ledger keeps and does not read.
+    /// The opaque remainder of each Egress's spec.
     10 EgressRest(Name) egress_rests: EgressRest in BTreeMap;
-    /// Egress addresses on Nodes.
+    /// The egress IPs on Nodes.
     11 Placement(IpAddr) placements: PlacementRow in BTreeMap;
     /// Nodes.
     12 Node(Name) nodes: NodeRow in BTreeMap;
-    /// How the adoption went, if one was ever begun.
+    /// The state of the adoption, if one was ever begun.
     13 Adoption(()) adoptions: AdoptionRow in BTreeMap;
-    /// Pools that everyone who names them is still to look at again.
+    /// Changed pools whose users are still to be reconciled.
     14 PoolWork(PoolId) pool_works: PoolWork in BTreeMap;
     /// Addresses with which lost Pods may still run.
     15 Lost(IpAddr) lost: LostRow in BTreeMap;
@@ -248,7 +245,7 @@ row_kinds! {
     16 Agent(Name) agents: AgentRow in BTreeMap;
     /// Interfaces of Pods that have addresses.
     17 Attachment(AttachmentId) attachments: AttachmentRow in BTreeMap;
-    /// What makes a Node live.
+    /// The source of Node liveness.
     18 Liveness(()) livenesses: Liveness in BTreeMap;
     /// The sessions of agents, by Node.
     19 Session(Name) sessions: Session in BTreeMap;
@@ -256,11 +253,11 @@ row_kinds! {
     20 Witnesses(()) all_witnesses: Witnesses in BTreeMap;
     /// The pools for which a Node is not eligible, by Node, since cluster version 2.
     21 Exclusion(Name) exclusions: ExclusionRow in BTreeMap;
-    /// What pools exclude, since cluster version 2.
+    /// The exclusions of pools, since cluster version 2.
     22 PoolExclusions(PoolId) pool_exclusions: PoolExclusions in BTreeMap;
     /// The addresses of Nodes, since cluster version 2.
     23 NodeAddresses(Name) node_addresses: NodeAddresses in BTreeMap;
-    /// What bound Pods run with, since cluster version 2.
+    /// The addresses that bound Pods run with, since cluster version 2.
     24 Running((StatefulSetId, u32)) running: RunningRow in BTreeMap;
     /// The zonal Egresses, since cluster version 2.
     25 EgressSpread(Name) egress_spreads: EgressSpread in BTreeMap;
@@ -277,12 +274,12 @@ impl Tables {
         self.all_settings.get(&()).unwrap_or(&Settings::DEFAULT)
     }
 
-    /// How the adoption went, if one was ever begun.
+    /// The state of the adoption, if one was ever begun.
     pub fn adoption(&self) -> Option<&AdoptionRow> {
         self.adoptions.get(&())
     }
 
-    /// What makes a Node live.
+    /// The source of Node liveness.
     pub fn liveness(&self) -> Liveness {
         self.livenesses.get(&()).copied().unwrap_or_default()
     }

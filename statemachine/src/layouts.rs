@@ -22,9 +22,9 @@ use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
 use crate::witness::Witnesses;
 
-/// How rows of a kind are written and read.
+/// The versioned encoding of a row type.
 pub(crate) trait Layouts: Serialize + DeserializeOwned {
-    /// The rules that brought in each layout, version 1 first. The last layout is that of this type itself.
+    /// The cluster version that introduced each layout, version 1 first. The last layout is that of this type itself.
     const SINCE: &'static [Rules];
 
     /// Appends the frame of the row, in the newest layout that the current cluster version supports.
@@ -34,7 +34,6 @@ pub(crate) trait Layouts: Serialize + DeserializeOwned {
     fn decode(frame: &[u8]) -> Result<Self, CodecError>;
 }
 
-/// Whether the layout of this version came with these rules.
 #[cfg(any(test, feature = "next-rules"))]
 fn came_with(since: &[Rules], version: u8, rules: Rules) -> bool {
     since.get(usize::from(version).wrapping_sub(1)) == Some(&rules)
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_written_as_the_rules_in_force_have_it() {
+    fn a_row_is_written_in_the_layout_of_the_cluster_version() {
         let header_bytes = codec::HEADER_BYTES;
         let told = [1, 2, 3, 4, 5].map(|rules| (written(rules)[1], written(rules).len() - header_bytes));
         assert_eq!(told, [(1, 4), (1, 4), (2, 5), (3, 9), (3, 9)]);

@@ -1,4 +1,4 @@
-//! The IPAM state machine, or ledger: IP allocations, and the assignment of Egress IPs to Nodes.
+//! The IPAM state machine, or ledger: IP allocations, and the assignment of egress IPs to Nodes.
 //!
 //! [`Ledger`] is a pure, synchronous, deterministic state machine. One function changes it, [`Ledger::apply`]. It takes
 //! one [`Entry`] of a totally ordered log and returns an outcome for each of its commands. [`Store`] keeps the ledger's
@@ -9,8 +9,8 @@
 //! This crate must never know about Raft, tokio, Kubernetes, a clock or randomness: two replicas that apply the same
 //! entries must hold the same rows, byte for byte.
 //!
-//! Each module depends only on those before it in this order: `address`; `object`, `holder`, `mode`,
-//! `settings`, `stamp`; `barred`, `withheld`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
+//! Each module depends only on those before it in this order: `address`; `object`, `holder`, `mode`, `settings`,
+//! `stamp`; `barred`, `withheld`, `waiting`, `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`,
 //! `session`, `witness`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then `free_space` and
 //! `scheduler`, `ledger`, `dry_run`, and `store`.
 

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Whether Antrea also allocates from the pools. A ledger's mode never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Mode {
-    /// Nobody.
+    /// Holdfast is the only allocator.
     Standalone,
-    /// Antrea's agents and controller, which also place Egress addresses.
+    /// Antrea's agents and controller also allocate, and they assign egress IPs to Nodes.
     Antrea,
 }
 

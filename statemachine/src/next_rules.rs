@@ -10,7 +10,7 @@ use crate::stamp::Stamp;
 /// See [`Action::Remark`](crate::Action::Remark).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remark {
-    /// The remark, which changes nothing.
+    /// A text without any effect.
     pub text: Name,
 }
 

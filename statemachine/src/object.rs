@@ -16,7 +16,7 @@ pub enum PoolKind {
 }
 
 impl PoolKind {
-    /// As Kubernetes calls it.
+    /// The Kubernetes kind.
     pub fn name(self) -> &'static str {
         match self {
             PoolKind::IpPool => "IPPool",
@@ -98,7 +98,7 @@ pub enum ObjectId {
     Pod(Name, Name),
 }
 
-/// Who declared an object.
+/// The source that manages an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Source {
     /// The Kubernetes API.

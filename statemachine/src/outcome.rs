@@ -30,7 +30,7 @@ pub struct Outcome {
     pub waiting: Vec<Waiting>,
     /// Addresses that this command granted to its object; for a `Grant`, all that the owner holds.
     pub granted: Vec<Granted>,
-    /// Egress addresses that `Drain`, `Undrain`, `Pin` or `Rebalance` moved.
+    /// The egress IPs that `Drain`, `Undrain`, `Pin` or `Rebalance` moved.
     pub moves: Vec<Move>,
     /// Informational notes.
     pub notes: Vec<Note>,
@@ -43,7 +43,7 @@ pub struct Granted {
     pub pool: PoolId,
     /// The lowest address.
     pub first: IpAddr,
-    /// How many.
+    /// The number of addresses.
     pub count: u32,
     /// The ordinal of the first address; the next addresses belong to the next ordinals. `None` outside a reservation.
     pub ordinal: Option<u32>,
@@ -52,12 +52,11 @@ pub struct Granted {
 }
 
 impl Granted {
-    /// A run of one address.
     pub(crate) fn one(pool: PoolId, address: IpAddr, ordinal: Option<u32>, revision: Revision) -> Granted {
         Granted { pool, first: address, count: 1, ordinal, revision }
     }
 
-    /// Adds a run of one address to others: to the last one if it continues that, as R15.14 says.
+    /// Appends a single address to `runs`, merging it into the last run if it continues that: R15.14.
     pub(crate) fn add_to(self, runs: &mut Vec<Granted>) {
         if let Some(run) = runs.last_mut()
             && run.pool == self.pool
@@ -72,16 +71,16 @@ impl Granted {
     }
 }
 
-/// One Egress address moved.
+/// One egress IP moved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     /// The Egress.
     pub egress: Name,
     /// Which of its addresses.
     pub address: IpAddr,
-    /// Where it was.
+    /// The previous Node.
     pub from: Option<Name>,
-    /// Where it is.
+    /// The new Node.
     pub to: Option<Name>,
 }
 
@@ -92,43 +91,43 @@ pub enum Note {
     NotHeld {
         /// The UID that holds it now, if one does.
         held_by_uid: Option<Name>,
-        /// The revision of the grant that stands, if one does.
+        /// The revision of the current grant, if there is one.
         revision: Option<Revision>,
     },
     /// An address was granted that was cooling for someone else.
     WasCooling {
-        /// Who held it before.
+        /// The previous holder.
         former: Holder,
     },
     /// An address was granted that lay in the headroom of another reservation.
     WasHeadroom {
-        /// Whose.
+        /// The reservation.
         of: StatefulSetId,
     },
-    /// The capacity asked for was clamped to 0..=255.
+    /// The requested capacity was clamped to 0..=255.
     CapacityClamped {
-        /// What was asked for.
+        /// The requested capacity.
         asked: i64,
-        /// What is used.
+        /// The effective capacity.
         used: u32,
     },
-    /// A `Sweep` left so many objects alone: R14.2.
+    /// A `Sweep` skipped some objects: R14.2.
     LeftAlone {
-        /// How many.
+        /// The number of skipped objects.
         objects: u32,
     },
-    /// A retired pool of this name still holds so many addresses, and goes with the last.
+    /// A retired pool of this name still has allocated addresses. It is removed when the last is released.
     Retired {
-        /// How many.
+        /// The number of allocated addresses.
         held: u64,
     },
     /// Something that was to be adopted contradicts the ledger.
     Conflict(Conflict),
-    /// An address is held that nobody would be given now: R25.5.
+    /// An allocated address is now withheld from new holders: R25.5.
     Withheld {
         /// The address.
         address: IpAddr,
-        /// Who holds it, and keeps it.
+        /// The holder, which keeps it.
         by: Holder,
         /// Why it is withheld.
         why: Withheld,
@@ -143,9 +142,9 @@ pub enum Rejection {
     Malformed {
         /// Which field, by its name in the API.
         field: Name,
-        /// What it held.
+        /// The invalid value.
         value: Name,
-        /// What would be allowed.
+        /// A description of the allowed values.
         allowed: Name,
     },
     /// A field of an IPPool that never changes.
@@ -155,9 +154,9 @@ pub enum Rejection {
         pool: PoolId,
         /// Which field.
         field: Name,
-        /// As recorded.
+        /// The recorded value.
         held: Name,
-        /// As asked for.
+        /// The requested value.
         asked: Name,
     },
     /// The object was declared by another source.
@@ -167,7 +166,7 @@ pub enum Rejection {
         kind: Name,
         /// Its name.
         name: Name,
-        /// Whose it is.
+        /// The source that manages it.
         source_of: Source,
     },
     /// The command was meant for another term.
@@ -198,15 +197,15 @@ pub enum Rejection {
         /// The longest free run.
         largest_free_run: u128,
     },
-    /// An address asked for by name is held by someone else.
+    /// An explicitly requested address is held by someone else.
     #[error("{address} is held by {by}")]
     AddressHeld {
         /// The address.
         address: IpAddr,
-        /// Who holds it.
+        /// The current holder.
         by: Holder,
     },
-    /// An address asked for by name is not allocatable from the named pools.
+    /// An explicitly requested address is not allocatable from the named pools.
     #[error("{}", outside(*.address, .pools))]
     AddressOutside {
         /// The address.
@@ -214,12 +213,12 @@ pub enum Rejection {
         /// The pools named.
         pools: Vec<PoolId>,
     },
-    /// The owner already holds an address that does not fit what it asks for.
+    /// The owner already holds an address that does not match its request.
     #[error("{owner} already holds {address} of {pool}: release it first")]
     OwnerHolds {
         /// The owner.
         owner: Holder,
-        /// What it holds.
+        /// The address that it holds.
         address: IpAddr,
         /// From this pool.
         pool: PoolId,
@@ -257,7 +256,7 @@ pub enum Rejection {
     Policy {
         /// The policy.
         policy: Policy,
-        /// What was asked.
+        /// The rejected operation.
         what: Name,
     },
     /// Allocation is paused until the adoption completes.
@@ -271,7 +270,7 @@ pub enum Rejection {
     OtherMode {
         /// The mode that it began with.
         recorded: Mode,
-        /// The mode asked for.
+        /// The requested mode.
         asked: Mode,
     },
     /// The ledger's mode does not allow it.
@@ -279,12 +278,12 @@ pub enum Rejection {
     Mode {
         /// The mode.
         mode: Mode,
-        /// What was asked.
+        /// The rejected operation.
         what: Name,
-        /// Why not.
+        /// The reason.
         why: Name,
     },
-    /// The settings would leave Egress addresses without a Node that have one.
+    /// The settings would leave egress IPs without a Node that have one.
     #[error("the change would leave {} without a Node", part(*.left, *.placed, "the", "assigned Egress address"))]
     WouldUnplace {
         /// Addresses that would lose their Node and find no other.
@@ -298,7 +297,7 @@ pub enum Rejection {
          not all members are upgraded yet, or an operator holds the version back"
     )]
     NotYet {
-        /// What was asked.
+        /// The rejected operation.
         what: Name,
         /// The cluster version that it needs.
         needs: Rules,
@@ -314,7 +313,7 @@ pub enum Rejection {
         /// The Node.
         node: Name,
     },
-    /// A pool is not open to the Pod's Namespace: R20.10.
+    /// A pool denies the Pod's Namespace: R20.10.
     #[error("{0}")]
     Barred(Barred),
     /// An ordinal is not spare, so its addresses are not freed: R6.23.
@@ -367,7 +366,7 @@ pub enum Rejection {
         id: StatefulSetId,
         /// The ordinal.
         ordinal: u32,
-        /// What the reservation is recorded as waiting for.
+        /// The reservation's recorded pending reasons.
         waiting: Vec<Waiting>,
     },
     /// Another attachment has the address: R21.15.
@@ -384,17 +383,16 @@ pub enum Rejection {
         /// Its Pod.
         pod: PodRef,
     },
-    /// An address asked for by name is withheld: R25.3.
+    /// An explicitly requested address is withheld: R25.3.
     #[error("{address} cannot be allocated: {why}")]
     AddressWithheld {
         /// The address.
         address: IpAddr,
-        /// Why.
+        /// The reason.
         why: Withheld,
     },
 }
 
-/// A colon and the reasons, if there are any.
 fn reasons(waiting: &[Waiting]) -> String {
     let all: Vec<String> = waiting.iter().map(ToString::to_string).collect();
     if all.is_empty() { String::new() } else { format!(": {}", all.join("; ")) }
@@ -468,7 +466,7 @@ impl Rejection {
     }
 }
 
-/// Why a Node is ineligible for an Egress IP: R11.1.
+/// Why a Node is ineligible for an egress IP: R11.1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ineligible {
     /// It is not ready.
@@ -514,7 +512,7 @@ mod tests {
     use crate::object::PoolKind;
 
     #[test]
-    fn one_is_told_as_one() {
+    fn a_count_of_one_is_worded_in_the_singular() {
         let pool = |name: &str| PoolId { kind: PoolKind::IpPool, name: name.into() };
         let outside = Rejection::AddressOutside { address: [10, 0, 0, 7].into(), pools: vec![pool("a"), pool("b")] };
         assert_eq!(outside.to_string(), "10.0.0.7 is not an allocatable address of any of IPPool a, IPPool b");

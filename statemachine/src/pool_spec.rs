@@ -17,7 +17,7 @@ use crate::{Family, Range};
 /// The largest VLAN id that a pool may name.
 const MAX_VLAN: u32 = 4094;
 
-/// How many addresses of one range Antrea's allocator gives: R17.3.
+/// The maximum number of addresses that Antrea allocates from one range: R17.3.
 const ANTREA_RANGE_MAX: u128 = 65_536;
 
 /// The usable addresses in mode `standalone`.
@@ -25,10 +25,9 @@ pub fn usable(put: &PutPool) -> Result<Vec<Range>, Rejection> {
     usable_in(Mode::Standalone, put)
 }
 
-/// The usable addresses, as disjoint ranges of one family, in the order in which they are given: R2.1, R2.7 to R2.10.
-/// There may be none.
+/// The usable addresses, as disjoint ranges of one family, in allocation order: R2.1, R2.7 to R2.10. There may be none.
 ///
-/// The first field that makes no sense is named in `Malformed`: R2.13, R2.14, R2.15.
+/// `Malformed` names the first invalid field: R2.13, R2.14, R2.15.
 pub fn usable_in(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
     let subnet = check_subnet(put)?;
     let items = read_items(&put.ranges)?;
@@ -59,7 +58,7 @@ pub fn family(put: &PutPool) -> Option<Family> {
     })
 }
 
-/// All addresses of the network that a CIDR is taken as: its host bits do not count. `None` for what is no CIDR.
+/// All addresses of a CIDR's network, ignoring its host bits. `None` if the text is not a CIDR.
 pub fn network(cidr: &str) -> Option<Range> {
     parse_cidr(cidr).ok().map(|cidr| cidr.whole)
 }
@@ -85,7 +84,6 @@ struct ReadSubnet {
 #[derive(Clone, Copy)]
 struct Cidr {
     prefix_length: u32,
-    /// All its addresses.
     whole: Range,
 }
 
@@ -102,7 +100,7 @@ impl Cidr {
     }
 }
 
-/// One item of `ipRanges`, read.
+/// One parsed item of `ipRanges`.
 struct Item {
     index: usize,
     /// All its addresses, before any is taken out.
@@ -125,7 +123,7 @@ impl Item {
         }
     }
 
-    /// What it can give, before the gateway is taken out: R2.2 to R2.6.
+    /// The allocatable addresses, before the gateway is removed: R2.2 to R2.6.
     fn given(&self, kind: PoolKind, subnet: Option<&ReadSubnet>) -> Option<Range> {
         let family = self.whole.family();
         if self.prefix_length.is_none_or(|length| length + 1 >= u32::from(family.bits())) {
@@ -137,7 +135,7 @@ impl Item {
         Range::new(first, last)
     }
 
-    /// What Antrea's allocator gives of it: R17.3 to R17.5.
+    /// The addresses that Antrea would allocate: R17.3 to R17.5.
     fn given_by_antrea(&self, kind: PoolKind, subnet: Option<&ReadSubnet>) -> Option<Range> {
         let family = self.whole.family();
         let skipped = u128::from(self.prefix_length.is_some());
@@ -186,7 +184,7 @@ fn parse_cidr(text: &str) -> Result<Cidr, BadCidr> {
     }
 }
 
-/// What to write instead of an IPv4 network in IPv6 form.
+/// The error message for an IPv4-mapped network, with the correct spelling.
 fn mapped_network(v4: Ipv4Addr, length: u32) -> String {
     // The first 96 bits say that it is an IPv4 address. A shorter prefix is no IPv4 network.
     let plain = length.checked_sub(96).filter(|length| *length <= 32);

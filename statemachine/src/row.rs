@@ -43,9 +43,9 @@ impl Default for Clock {
 /// A declared pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolRow {
-    /// Who declared it.
+    /// The source that manages it.
     pub source: Source,
-    /// What is wanted, as last put.
+    /// The desired spec.
     pub wanted: PutPool,
     /// The usable ranges in effect, in order. There are none until the pool is first accepted.
     pub ranges: Vec<Range>,
@@ -55,21 +55,21 @@ pub struct PoolRow {
     pub stamp: Stamp,
 }
 
-/// What a pool excludes: R25.6.
+/// The exclusions of a pool: R25.6.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolExclusions {
-    /// As they were put. There is at least one.
+    /// The ranges as declared. There is at least one.
     pub ranges: Vec<Range>,
 }
 
 /// The addresses of a Node: R25.6.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddresses {
-    /// As they were put. There is at least one.
+    /// The addresses as declared. There is at least one.
     pub addresses: Vec<IpAddr>,
 }
 
-/// What the Pod that is bound to an ordinal says that it runs with: R25.8.
+/// The addresses that an ordinal's Pod reports that it runs with: R25.8.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningRow {
     /// The Pod's UID.
@@ -87,28 +87,27 @@ pub struct PoolUse {
     pub stamp: Stamp,
 }
 
-/// What is left of pools of one kind and name that were deleted, or gave up ranges, while addresses were held: R3.26.
+/// The allocated remainder of pools of one kind and name that were deleted or lost ranges: R3.26.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetiredRow {
     /// Nothing new is granted from them, but they still count for overlaps.
     pub ranges: Vec<Range>,
-    /// How long a freed address of it cools, in milliseconds.
+    /// The cool-down of its released addresses, in milliseconds.
     pub cool_down: Millis,
     /// When it was retired, or last shrank.
     pub stamp: Stamp,
 }
 
-/// Work on a pool that was deleted or gave up ranges: everyone who names it looks again at what they have of it
-/// (R18.26).
+/// The pending reconciliation of the users of a pool that was deleted or lost ranges (R18.26).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolWork {
     /// The ledger's revision when the work began. Older work is done first.
     pub since: Revision,
-    /// Who looks next.
+    /// The next user to reconcile.
     pub next: PoolUser,
 }
 
-/// Someone who names a pool. The order of those who name one pool is that in which they look again.
+/// An object that references a pool. A pool's users are reconciled in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PoolUser {
     /// A reservation names an IPPool.
@@ -122,7 +121,7 @@ pub enum PoolUser {
 pub struct GrantRow {
     /// Its pool, of which there may be only a [`RetiredRow`] left.
     pub pool: PoolId,
-    /// Who holds it.
+    /// The holder.
     pub holder: Holder,
     /// When it was granted. The revision is the grant's id.
     pub stamp: Stamp,
@@ -131,20 +130,20 @@ pub struct GrantRow {
 /// A released address in cool-down: R4.3.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoolingRow {
-    /// Since this time.
+    /// The start of the cool-down.
     pub since: Millis,
-    /// Until this time. `None` while a Pod may run with it: R19.9.
+    /// The end of the cool-down. `None` while a Pod may run with the address: R19.9.
     pub until: Option<Millis>,
-    /// Whether others get it only after that, even if no other address is left: R4.21.
+    /// Whether the cool-down holds even if the pool has no other free address: R4.21.
     pub strict: bool,
-    /// Who held it.
+    /// The previous holder.
     pub former: Holder,
     /// The pool of which it was held.
     pub pool: PoolId,
 }
 
 impl CoolingRow {
-    /// Whether the address is *closed*: nobody but its former holder gets it (R4.22).
+    /// Whether the address is *closed*: only its previous holder may get it (R4.22).
     pub fn is_closed(&self) -> bool {
         self.strict || self.until.is_none()
     }
@@ -158,7 +157,7 @@ pub struct LostRow {
 }
 
 impl LostRow {
-    /// How many Pods are told apart: R19.5.
+    /// The maximum number of Pods that are tracked individually: R19.5.
     pub const PODS_MAX: usize = 8;
 }
 
@@ -169,22 +168,22 @@ pub struct LostPod {
     pub pod: PodRef,
     /// Its Node. `None` if that is not known.
     pub node: Option<Name>,
-    /// How long a kubelet that is ready may take to end it, in milliseconds.
+    /// The time that a ready kubelet may take to terminate it, in milliseconds.
     pub grace: Millis,
     /// When it was lost.
     pub since: Millis,
-    /// After this time it does not count any more: R19.6.
+    /// The time after which it counts as terminated: R19.6.
     pub until: Millis,
 }
 
 /// A StatefulSet's reservation. Its addresses are in [`GrantRow`]s, and its Pods in [`OrdinalRow`]s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReservationRow {
-    /// Who declared it, or first bound a Pod to it.
+    /// The source that declared it, or first bound a Pod to it.
     pub source: Source,
     /// The StatefulSet's UID. It is empty while only Pods of the StatefulSet are known.
     pub uid: Name,
-    /// What is wanted. `None` before the StatefulSet was declared, and after it was deleted.
+    /// The desired spec. `None` before the StatefulSet was declared, and after it was deleted.
     pub spec: Option<ReserveSpec>,
     /// The `when_deleted` of the last spec.
     pub when_deleted: Retention,
@@ -201,11 +200,11 @@ pub struct ReservationRow {
 pub struct Pending {
     /// The ledger's revision when the work began. Older work is done first.
     pub since: Revision,
-    /// Whether it is still to be planned and granted what the reservation needs.
+    /// Whether allocations are still to be planned and granted.
     pub plan: bool,
-    /// The first ordinal that is still to be looked at.
+    /// The next ordinal to reconcile.
     pub next: u32,
-    /// The rule by which a takeover leaves ordinals that are not wanted: R6.16.
+    /// The retention for the unwanted ordinals of a previous StatefulSet after a takeover: R6.16.
     pub left: Option<Retention>,
 }
 
@@ -214,19 +213,19 @@ pub struct Pending {
 pub struct OrdinalRow {
     /// The Pod that is bound to it.
     pub pod: Option<BoundPod>,
-    /// Until when it is kept, if only for a time.
+    /// Its retention, if that is limited in time.
     pub retained: Option<Retained>,
     /// When any of the above last changed. It is compared with the stamps of grants to find the address that a Pod
     /// started with.
     pub stamp: Stamp,
-    /// The rule of a previous StatefulSet of this name that left the ordinal: R6.16. Never `Retain`.
+    /// The retention inherited from a previous StatefulSet of this name: R6.16. Never `Retain`.
     pub left: Option<Retention>,
 }
 
 /// How long an ordinal is kept that is neither wanted nor bound: R6.9.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retained {
-    /// Until this time.
+    /// The end of the retention.
     pub until: Millis,
     /// The duration that the rule gave, in milliseconds. If the rule gives another one, the retention restarts.
     pub for_ms: Millis,
@@ -239,18 +238,18 @@ pub struct BoundPod {
     pub pod: PodRef,
     /// The pools that its own annotation named when it was bound.
     pub pools: Vec<Name>,
-    /// Who reported it.
+    /// The source that reported it.
     pub source: Source,
 }
 
 /// An Egress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EgressRow {
-    /// Who declared it.
+    /// The source that manages it.
     pub source: Source,
     /// The object's UID.
     pub uid: Name,
-    /// Its place in every order of Egress addresses.
+    /// Its sort key among Egresses.
     pub created: CreationKey,
     /// Whether the object uses the plural fields.
     pub plural: bool,
@@ -268,7 +267,7 @@ pub struct EgressRest {
     pub text: Name,
 }
 
-/// What the addresses of an Egress are spread over, besides Nodes: R11.44. Most Egresses have no such row.
+/// The topology that an Egress's IPs are spread over, in addition to Nodes: R11.44. Most Egresses have no such row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EgressSpread {
     /// The zones of the Nodes.
@@ -280,7 +279,7 @@ pub enum EgressSpread {
 pub struct EgressItemRow {
     /// The ExternalIPPool; `None` for a static Egress.
     pub pool: Option<Name>,
-    /// The address that the spec asks for, if it is not one that the ledger chose.
+    /// The address that the spec requests, unless the ledger chose it.
     pub asked: Option<IpAddr>,
     /// The address that the ledger chose.
     pub chosen: Option<IpAddr>,
@@ -298,7 +297,7 @@ impl EgressItemRow {
     }
 }
 
-/// The place of an Egress among all: R10.20.
+/// The sort key of an Egress: R10.20.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CreationKey {
     /// Seconds since the Unix epoch.
@@ -309,7 +308,7 @@ pub struct CreationKey {
     pub name: Name,
 }
 
-/// An Egress address on a Node.
+/// An egress IP on a Node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementRow {
     /// The Egress.
@@ -325,7 +324,7 @@ pub struct PlacementRow {
 /// A Node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
-    /// Who declared it.
+    /// The source that manages it.
     pub source: Source,
     /// The object's UID.
     pub uid: Name,
@@ -337,9 +336,9 @@ pub struct NodeRow {
     pub capacity: Option<u32>,
     /// Whether an operator drained it.
     pub drained: bool,
-    /// What its kubelet does about Pods that are gone.
+    /// The state of its kubelet.
     pub kubelet: Kubelet,
-    /// Since when the kubelet does that.
+    /// The time at which the kubelet entered that state.
     pub kubelet_since: Millis,
     /// Whether an operator fenced it: R12.15.
     pub fenced: bool,
@@ -358,7 +357,7 @@ pub struct AdoptionRow {
     pub restored: bool,
     /// The first [`AdoptionRow::CONFLICTS_MAX`] conflicts.
     pub conflicts: Vec<Conflict>,
-    /// How many there were.
+    /// The total number of conflicts.
     pub conflicts_total: u64,
     /// Fingerprints of the other conflicts, until the adoption has ended. They keep one from being counted twice.
     pub others: BTreeSet<u64>,
@@ -367,6 +366,6 @@ pub struct AdoptionRow {
 }
 
 impl AdoptionRow {
-    /// How many conflicts are kept whole.
+    /// The maximum number of conflicts that are stored in full.
     pub const CONFLICTS_MAX: usize = 256;
 }

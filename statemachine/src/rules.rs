@@ -105,7 +105,7 @@ pub fn beyond(term: u64, commands: &[Command]) -> Option<Rules> {
 }
 
 impl Action {
-    /// The number that brought this command in, or, if the command uses a later field, that of the field.
+    /// The cluster version that introduced this command, or the newest field that it uses.
     pub fn rules(&self) -> Rules {
         self.described().1
     }
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_refused_below_its_number() {
+    fn a_command_is_rejected_below_its_cluster_version() {
         assert_eq!(gate(&undrain(), 1), Ok(()));
         assert_eq!(gate(&undrain(), 7), Ok(()), "what came in stays");
         let refused = Rejection::NotYet { what: "Undrain".into(), needs: 1, in_force: 0 };
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_would_come_into_force_is_beyond() {
+    fn only_an_effective_raise_counts_as_an_unsupported_version() {
         let undrain = Command { source: Source::Api, only_in_term: None, action: undrain() };
         assert_eq!(beyond(5, &[]), None);
         assert_eq!(beyond(5, &[undrain.clone(), raise(NEWEST, None)]), None);

@@ -3,8 +3,8 @@
 #[cfg(test)]
 mod tests;
 
-/// Most runs in a leaf, and most children of an inner node. It is small in tests, so that small sets have several
-/// levels.
+/// The maximum number of runs in a leaf, and of children of an inner node. It is small in tests, so that small sets
+/// have several levels.
 const FULL: usize = if cfg!(test) { 4 } else { 32 };
 
 /// A set of `u128`, kept as disjoint inclusive runs, no two of which touch.

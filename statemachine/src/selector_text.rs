@@ -10,7 +10,7 @@ use crate::command::{Operator, Requirement, Selector};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a label selector in kubectl syntax, such as team=web,env in (test,prod),!legacy: {why}")]
 pub struct BadSelector {
-    /// What is wrong with it.
+    /// The reason.
     #[source]
     why: BadRequirement,
 }
@@ -28,7 +28,7 @@ enum BadRequirement {
 }
 
 impl fmt::Display for Selector {
-    /// A text that is read as a selector of the same labels. An empty selector has an empty text.
+    /// Prints kubectl syntax that parses back to an equivalent selector. An empty selector prints nothing.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let labels = self.match_labels.iter().map(|(key, value)| format!("{key}={value}"));
         let expressions = self.match_expressions.iter().map(|it| {
@@ -62,7 +62,7 @@ impl FromStr for Selector {
     }
 }
 
-/// What stands between the commas that are in no parentheses.
+/// Splits at the commas outside parentheses.
 fn parts(text: &str) -> impl Iterator<Item = &str> {
     let mut is_inside = false;
     text.split(move |c| {
@@ -104,7 +104,7 @@ fn requirement(text: &str) -> Result<Requirement, BadRequirement> {
     one(text, Operator::Exists, Vec::new())
 }
 
-/// The name of a label: at most 63 bytes, behind an optional prefix of at most 253 and a slash.
+/// The name of a label: at most 63 bytes, after an optional prefix of at most 253 and a slash.
 fn is_key(key: &str) -> bool {
     let (prefix, name) = key.split_once('/').map_or((None, key), |(prefix, name)| (Some(prefix), name));
     let of_prefix = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_what_is_wrong() {
+    fn an_invalid_selector_is_rejected_with_the_reason() {
         for (selector, why) in [
             ("team=web,", "\"\" is not a valid label key"),
             ("a b", "\"a b\" is not a valid label key"),

@@ -1,4 +1,4 @@
-//! The sessions of Egress gateway agents and the Node liveness derived from them (`spec/22-sessions.md`), and the pools
+//! The sessions of egress gateway agents and the Node liveness derived from them (`spec/22-sessions.md`), and the pools
 //! from which a Node is excluded (`spec/23-witnesses-and-exclusions.md`).
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use crate::{Millis, Name};
 /// See [`Action::PutSessions`](crate::Action::PutSessions).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSessions {
-    /// What makes a Node live from now on.
+    /// The new source of Node liveness.
     pub liveness: Liveness,
     /// At most [`PutSessions::MAX`] Nodes, each with its session. `None` ends a session. Those of other Nodes stay.
     pub sessions: Vec<(Name, Option<Session>)>,
@@ -44,14 +44,14 @@ pub struct ExclusionRow {
     pub pools: BTreeSet<Name>,
 }
 
-/// What every leader must know of the lease of a Node's agent: R22.1.
+/// The replicated state of an agent's lease, which every leader needs: R22.1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// The boot of the Node in which the agent runs.
     pub boot: Name,
     /// The longest lease that may run on the Node, in milliseconds.
     pub lease: Millis,
-    /// What the agent does.
+    /// The agent's state.
     pub state: SessionState,
 }
 
@@ -60,7 +60,7 @@ impl Session {
     pub const HOLDS_MAX: usize = 1024;
 }
 
-/// What an agent with a session does.
+/// The state of an agent with a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionState {
     /// It renews its lease.
@@ -72,7 +72,7 @@ pub enum SessionState {
         /// The addresses for which the Node answers meanwhile, at most [`Session::HOLDS_MAX`].
         holds: Vec<IpAddr>,
     },
-    /// It fell silent together with many others.
+    /// It became unreachable together with many others.
     Vanished,
 }
 
@@ -88,10 +88,10 @@ impl SessionState {
     }
 }
 
-/// What makes a Node live: R22.3.
+/// The source of Node liveness: R22.3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Liveness {
-    /// It is ready. This is the liveness without the Egress gateway.
+    /// It is ready. This is the liveness without the egress gateway.
     #[default]
     Kubelet,
     /// It has an active session, whatever its kubelet says.
@@ -113,14 +113,14 @@ impl Liveness {
                 }
             }
             (_, Some(SessionState::Restarting { .. })) if is_ready_enough => Life::Away,
-            // The kubelet is the only witness left that the machine runs.
+            // Only the kubelet still shows that the machine runs.
             (_, Some(SessionState::Vanished)) if ready => Life::Away,
             _ => Life::NoAgent,
         }
     }
 }
 
-/// Whether a Node is live. Only a live one gets addresses, and the others differ in what becomes of those they have.
+/// The liveness of a Node. Only a live Node gets new egress IPs; the other states differ in whether it keeps its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
     /// It is live.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Millis, Rules};
 
-/// How Egress addresses are placed on Nodes: `spec/11-placement.md`.
+/// How egress IPs are placed on Nodes: `spec/11-placement.md`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Policy {
     /// A placement stays while it is possible. An address without a Node goes where the ring says.
@@ -28,33 +28,32 @@ impl fmt::Display for Policy {
     }
 }
 
-/// What an operator can set.
+/// The cluster-wide settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// How Egress addresses are placed.
+    /// How egress IPs are placed.
     pub policy: Policy,
-    /// How many Egress addresses a Node without a capacity of its own may host; 0..=255.
+    /// How many egress IPs a Node without a capacity of its own may host; 0..=255.
     pub default_capacity: u32,
-    /// Most changes that the history keeps.
+    /// The maximum number of changes in the history.
     pub history_rows: u64,
     /// How old a change in the history may be, in milliseconds.
     pub history_age: Millis,
-    /// Most replicas of one StatefulSet; 1..=100,000.
+    /// The maximum replicas of one StatefulSet; 1..=100,000.
     pub max_replicas: u32,
-    /// Placements stay on Nodes that are not ready if so many of the pool's Nodes are not, in percent; 1..=100.
+    /// The percentage of a pool's Nodes that must be not ready for placements to stay on them; 1..=100.
     pub unready_share: u32,
     /// The budget of an entry (R18.1); 1..=65,536.
     pub entry_changes: u32,
-    /// The rules are not raised above this number, unless it is 0.
+    /// The cluster version is not raised above this, unless it is 0.
     pub rules_hold: Rules,
     /// How long at most an address is kept because a lost Pod may run with it, in milliseconds; up to a year (R19.6).
     pub lost_pod_age: Millis,
 }
 
 impl Settings {
-    /// The settings that apply until an operator sets something else. A Node can realise 255 Egress addresses, and
-    /// Kubernetes stops evicting Pods at 55 %, too. A Node can be cut off over a weekend and a holiday before anybody
-    /// looks at it, and a week is longer than that.
+    /// The default settings. A Node can host 255 egress IPs, and Kubernetes also stops evicting Pods at 55 %. A Node
+    /// can be partitioned over a long weekend before anyone notices, so lost Pods count for a week.
     pub const DEFAULT: Settings = Settings {
         policy: Policy::Sticky,
         default_capacity: 255,

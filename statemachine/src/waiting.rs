@@ -16,7 +16,7 @@ use crate::{Family, Range};
 pub enum Waiting {
     /// Some of the pools named do not exist.
     UnknownPool {
-        /// Those missing, in the order named.
+        /// The missing pools, in the order named.
         pools: Vec<PoolId>,
     },
     /// No pool of this family has enough free addresses.
@@ -33,14 +33,14 @@ pub enum Waiting {
         /// Each pool of that family that was tried, in order.
         tried: Vec<PoolRoom>,
     },
-    /// An address asked for by name is held by someone else.
+    /// An explicitly requested address is held by someone else.
     AddressHeld {
         /// The address.
         address: IpAddr,
-        /// Who holds it.
+        /// The current holder.
         by: Holder,
     },
-    /// An address asked for by name is not allocatable from the named pools.
+    /// An explicitly requested address is not allocatable from the named pools.
     AddressOutside {
         /// The address.
         address: IpAddr,
@@ -58,7 +58,7 @@ pub enum Waiting {
     },
     /// The ranges of the pool overlap with those of another pool: R3.4.
     PoolOverlap {
-        /// What both have.
+        /// The overlapping range.
         range: Range,
         /// The other pool.
         with: PoolId,
@@ -67,27 +67,27 @@ pub enum Waiting {
     RangeStillHeld {
         /// The lowest of them.
         address: IpAddr,
-        /// Who holds it.
+        /// Its holder.
         by: Holder,
-        /// How many there are.
+        /// The number of such addresses.
         held: u64,
     },
     /// Allocation is paused until the adoption completes: R16.7.
     NotAdopted,
     /// The entry had no budget left. A later entry resumes the work: R18.18, R10.12.
     Queued,
-    /// A pool is not open to the Namespace that asks: R20.8.
+    /// A pool denies the requesting Namespace: R20.8.
     Barred(Barred),
-    /// An address asked for by name is withheld: R25.3.
+    /// An explicitly requested address is withheld: R25.3.
     AddressWithheld {
         /// The address.
         address: IpAddr,
-        /// Why.
+        /// The reason.
         why: Withheld,
     },
 }
 
-/// How much room a request found in a pool.
+/// The free space that a request found in a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolRoom {
     /// The pool.
@@ -191,7 +191,7 @@ mod tests {
     use crate::object::PoolKind;
 
     #[test]
-    fn one_is_told_as_one() {
+    fn a_count_of_one_is_worded_in_the_singular() {
         let pool = |name: &str| PoolId { kind: PoolKind::IpPool, name: name.into() };
         let address = IpAddr::from([10, 0, 0, 7]);
         let outside = |address, pools| Waiting::AddressOutside { address, pools }.to_string();

@@ -25,7 +25,7 @@ pub enum Withheld {
 }
 
 impl Withheld {
-    /// The warning for somebody who holds such an address.
+    /// The warning for the current holder of a withheld address.
     pub fn kept_by(&self, address: IpAddr, holder: &Holder) -> String {
         format!("{holder} keeps {address}, but {self}: move it to another address")
     }

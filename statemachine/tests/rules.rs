@@ -80,7 +80,7 @@ fn is_test(path: &Path) -> bool {
 }
 
 #[test]
-fn what_is_cited_exists() {
+fn every_cited_rule_exists() {
     let defined = defined();
     let mut texts = files(&root().join("statemachine"), "rs");
     for directory in ["statemachine/spec", "raft", "egress", "docs"] {

@@ -22,13 +22,13 @@ impl Pass {
     pub const ALL: [Pass; 4] = [Pass::Clear, Pass::Headroom, Pass::Cooling, Pass::Leaving];
 }
 
-/// What an owner may take in every pass, though others may not: R4.15.
+/// The addresses that only one owner may take, in every pass: R4.15.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Own<'a> {
     /// The reservation whose headroom is its own.
     pub headroom_of: Option<&'a StatefulSetId>,
-    /// The last addresses of the owner's blocks. Its headroom lies behind them.
+    /// The last addresses of the owner's blocks. Its headroom follows them.
     pub tails: &'a [IpAddr],
-    /// Addresses that cool, but only for others.
+    /// The addresses in cool-down that this owner held before.
     pub cooled: &'a [IpAddr],
 }

@@ -17,7 +17,7 @@ pub(super) struct Span {
     pub(super) free: RunSet,
     /// Never free, whether held or not: R25.2.
     pub(super) withheld: RunSet,
-    /// `withheld` without what is held.
+    /// The withheld addresses that are not held.
     pub(super) idle: RunSet,
     pub(super) cooling: RunSet,
     pub(super) leaving: RunSet,
@@ -25,12 +25,12 @@ pub(super) struct Span {
     tails: BTreeMap<u128, Tail>,
     /// Addresses that are headroom.
     headroom: u128,
-    /// `free` without `leaving`. It is made when the two first differ, and kept from then on, because making it copies
-    /// all of `free`.
+    /// `free` without `leaving`. It is built when the two first differ, and then kept, because building it copies
+    /// `free`.
     staying: Option<RunSet>,
-    /// `staying` without `cooling`. It is made and kept likewise.
+    /// `non_leaving` without `cooling`. Built lazily, too.
     warm: Option<RunSet>,
-    /// `warm` without headroom. It is made and kept likewise.
+    /// `non_cooling` without headroom. Built lazily, too.
     clear: Option<RunSet>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Span {
 struct Tail {
     owner: StatefulSetId,
     want: u32,
-    /// How many addresses right behind it are its headroom now.
+    /// The current length of its headroom.
     marked: u128,
 }
 
@@ -97,7 +97,7 @@ impl Span {
         self.warm.as_ref().unwrap_or_else(|| self.staying())
     }
 
-    /// What a pass may take.
+    /// The addresses that a pass may take.
     pub(super) fn layer(&self, pass: Pass) -> &RunSet {
         match pass {
             Pass::Clear => self.clear.as_ref().unwrap_or_else(|| self.warm()),
@@ -107,8 +107,8 @@ impl Span {
         }
     }
 
-    /// What a pass may take for an owner. The layer is only copied if something in this range is open to the owner
-    /// alone.
+    /// The addresses that a pass may take for an owner. The layer is only copied if the owner has extra ones in this
+    /// range.
     pub(super) fn layer_for(&self, pass: Pass, own: Own<'_>) -> Cow<'_, RunSet> {
         let layer = self.layer(pass);
         if pass >= Pass::Cooling {
@@ -158,7 +158,7 @@ impl Span {
 
     /// Returns `false` if the address was free already.
     pub(super) fn release(&mut self, x: u128) -> bool {
-        // There is no headroom behind an address that is not held.
+        // There is no headroom after an address that is not held.
         self.unmark(x);
         if self.withheld.contains(x) {
             return self.idle.insert(x, x);
@@ -221,7 +221,7 @@ impl Span {
         self.make_layers();
     }
 
-    /// These addresses are withheld from now on, and no others. Returns whether that changes anything.
+    /// Replaces the set of withheld addresses. Returns whether it changed.
     pub(super) fn set_withheld(&mut self, withheld: RunSet) -> bool {
         if withheld.runs().eq(self.withheld.runs()) {
             return false;
@@ -246,7 +246,7 @@ impl Span {
         true
     }
 
-    /// The same for one address, in logarithmic time.
+    /// Like `set_withheld` for one address, in logarithmic time.
     pub(super) fn set_address_withheld(&mut self, x: u128, is_withheld: bool) -> bool {
         let is_changed = if is_withheld { self.withheld.insert(x, x) } else { self.withheld.remove(x, x) };
         if is_withheld && self.free.contains(x) {
@@ -317,8 +317,7 @@ impl Span {
         in_layer(self.warm(), last, own) && in_layer(self.layer(Pass::Clear), last + own, count - own)
     }
 
-    /// Brings the headroom behind a tail up to date with what is held: the addresses wanted, up to the next one that is
-    /// held.
+    /// Recomputes the headroom after a tail: the addresses wanted, up to the next held one.
     fn mark(&mut self, last: u128) {
         let Some(tail) = self.tails.get(&last) else { return };
         let (before, want) = (tail.marked, u128::from(tail.want));
@@ -337,7 +336,6 @@ impl Span {
         }
     }
 
-    /// Ends the headroom behind a tail.
     fn unmark(&mut self, last: u128) {
         let before = self.tails.get(&last).map_or(0, |tail| tail.marked);
         if before > 0 {
@@ -353,7 +351,6 @@ impl Span {
         }
     }
 
-    /// These addresses are no longer headroom.
     fn give_back(&mut self, first: u128, last: u128) {
         if let Some(mut clear) = self.clear.take() {
             insert_common(&mut clear, self.warm(), first, last);
@@ -362,7 +359,7 @@ impl Span {
     }
 }
 
-/// Adds to a set what another set has from `first` to `last`.
+/// Adds the members of `other` in `first..=last` to `set`.
 fn insert_common(set: &mut RunSet, other: &RunSet, first: u128, last: u128) {
     let mut from = Some(first);
     while let Some((run_first, run_last)) = from.and_then(|from| other.run_from(from))

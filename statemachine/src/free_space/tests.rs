@@ -112,7 +112,7 @@ impl Naive {
     }
 }
 
-/// Since when an address cools, if it does. The lowest addresses are not those that have cooled the longest.
+/// The start of the cool-down of an address, if it has one. It deliberately does not follow the order of addresses.
 fn since(address: IpAddr) -> Millis {
     let low = number(address) & 63;
     u64::try_from((low * 37) % 11).expect("it is small")
@@ -243,7 +243,7 @@ proptest! {
 
     /// R4.14, R4.10, R3.37
     #[test]
-    fn agrees_with_flags_per_address(base in 0..FIRST.len(), steps in steps()) {
+    fn free_space_matches_a_per_address_model(base in 0..FIRST.len(), steps in steps()) {
         let base = ip(FIRST[base]);
         let ranges = ranges_of(base);
         let (mut space, mut naive) = (FreeSpace::new(&ranges), Naive::new(&ranges));
@@ -293,7 +293,7 @@ fn first_fit_is_the_lowest_block_in_the_order_of_the_ranges() {
 
 /// R4.14
 #[test]
-fn a_small_pool_gives_all_or_nothing() {
+fn a_small_pool_allocates_all_or_nothing() {
     let space = free_space(&[range("10.2.2.100", "10.2.2.110")], &[]);
     assert_eq!(space.total(), 11);
     assert_eq!(block(&space, 11), Some(vec![run("10.2.2.100", 11)]));
@@ -343,7 +343,7 @@ fn each_pass_takes_more() {
 
 /// R4.15
 #[test]
-fn what_is_an_owners_own_is_open_to_it() {
+fn an_owner_may_take_its_own_headroom_and_cooling_addresses() {
     let mut space = free_space(&[range("10.0.0.1", "10.0.0.9")], &["10.0.0.1", "10.0.0.4"]);
     space.set_tail(ip("10.0.0.1"), &owner(0), 2);
     space.set_tail(ip("10.0.0.4"), &owner(1), 2);
@@ -358,7 +358,7 @@ fn what_is_an_owners_own_is_open_to_it() {
 
 /// R4.25
 #[test]
-fn what_has_cooled_the_longest_goes_first() {
+fn the_longest_cooled_address_is_allocated_first() {
     let mut space = free_space(&[range("10.0.0.1", "10.0.0.5")], &["10.0.0.2"]);
     for (address, since) in [("10.0.0.1", 30), ("10.0.0.3", 20), ("10.0.0.4", 10), ("10.0.0.5", 40)] {
         space.cool(ip(address), since);
@@ -373,7 +373,7 @@ fn what_has_cooled_the_longest_goes_first() {
 
 /// R4.22
 #[test]
-fn a_closed_address_is_not_given() {
+fn a_closed_address_is_not_allocated() {
     let mut space = free_space(&[range("10.0.0.1", "10.0.0.3")], &["10.0.0.1"]);
     space.close(ip("10.0.0.1"));
     space.close(ip("10.0.0.2"));
@@ -402,7 +402,7 @@ fn all_of_ipv6() {
 }
 
 #[test]
-fn outside_is_nothing() {
+fn addresses_outside_the_pool_are_ignored() {
     let mut space = free_space(&[range("10.0.0.1", "10.0.0.2")], &[]);
     for address in ["10.0.0.0", "10.0.0.3", "::a00:1"] {
         assert!(!space.hold(ip(address)) && !space.release(ip(address)));

@@ -23,7 +23,7 @@ use crate::stamp::Stamp;
 use crate::waiting::Waiting;
 use crate::{Family, Name};
 
-/// An address that belongs to an ordinal, as the API says.
+/// An address that the API attributes to an ordinal.
 struct Claim<'a> {
     pool: &'a PoolId,
     address: IpAddr,
@@ -47,7 +47,6 @@ impl Claim<'_> {
 }
 
 impl Ledger {
-    /// Whether an adoption is in progress.
     pub(super) fn adopting(&self) -> bool {
         self.tables().adoption().is_some_and(|row| !row.complete)
     }
@@ -57,12 +56,11 @@ impl Ledger {
         self.tables().adoption().map_or(Mode::Standalone, |row| row.mode)
     }
 
-    /// Whether Antrea's agents and controller allocate from the same pools.
     pub(super) fn beside_antrea(&self) -> bool {
         self.mode() == Mode::Antrea
     }
 
-    /// Refuses what an adoption in progress, or the mode, does not allow: R16.6, R16.5, R17.9.
+    /// Rejects an action that the mode or an adoption in progress forbids: R16.6, R16.5, R17.9.
     pub(super) fn allowed(&self, action: &Action) -> Result<(), Rejection> {
         match action {
             Action::Reserve(_)
@@ -237,7 +235,7 @@ impl Ledger {
         }
     }
 
-    /// Notes a conflict, and records it unless it is recorded already: R16.12, R16.13.
+    /// Adds a conflict to the outcome, and stores it unless it is known: R16.12, R16.13.
     fn note_conflict(&mut self, conflict: Option<Conflict>, outcome: &mut Outcome) {
         let Some(conflict) = conflict else { return };
         let fingerprint = conflict.fingerprint();
@@ -256,7 +254,7 @@ impl Ledger {
         outcome.notes.push(Note::Conflict(conflict));
     }
 
-    /// Why no one can have an address of this pool: R16.14.
+    /// The conflict if the pool is unknown or does not contain the address: R16.14.
     fn misplaced(&self, pool: &PoolId, address: IpAddr) -> Option<ConflictReason> {
         if !self.tables().pools().contains_key(pool) {
             Some(ConflictReason::UnknownPool)
@@ -290,7 +288,6 @@ impl Ledger {
         None
     }
 
-    /// Whether the owner is a Pod, and the holder the ordinal to which it is bound.
     fn is_bound_there(&self, owner: &Owner, holder: &Holder) -> bool {
         match (owner, holder) {
             (Owner::Pod(pod), Holder::Ordinal { id, ordinal, .. }) => {
@@ -341,7 +338,7 @@ impl Ledger {
         conflict(ConflictReason::Refused { code: refused.code().into() })
     }
 
-    /// How the Pod, or its ordinal, is bound otherwise already: R16.23.
+    /// The conflict if the Pod or its ordinal already has another binding: R16.23.
     fn bound_otherwise(
         &self,
         source: &Source,

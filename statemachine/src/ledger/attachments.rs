@@ -15,7 +15,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::stamp::Stamp;
 use crate::{Family, Name};
 
-/// A Pod that holds so many addresses gets no more: R21.23.
+/// The maximum number of addresses per Pod: R21.23.
 const PER_POD_MAX: usize = 32;
 
 /// R21.6
@@ -64,7 +64,7 @@ impl Ledger {
         let pod = PodRef { container_id: None, interface: None, ..pod };
         let mut stamp = Stamp::default();
         for &InterfaceAddress { address, .. } in &addresses {
-            // R21.1. A refusal takes back the whole command.
+            // R21.1. A rejection rolls back the whole command.
             let is_another = |(other, row): &(&AttachmentId, &AttachmentRow)| {
                 (&other.node, &other.interface, &row.pod.uid) != (&id.node, &id.interface, &pod.uid)
             };
@@ -167,7 +167,7 @@ impl Ledger {
         both.into_iter().flatten().find_map(|address| Some((address, self.spaces().pool_with(address)?)))
     }
 
-    /// A held address that an IPPool gives now, with the subnet of that pool.
+    /// Adds the subnet of its IPPool to a held address.
     fn with_subnet(&self, address: IpAddr) -> Result<InterfaceAddress, Rejection> {
         let pool = &self.tables().grants().get(&address).expect("the Pod holds it").pool;
         let subnet = self.tables().pools().get(pool).and_then(|row| row.wanted.subnet.clone());

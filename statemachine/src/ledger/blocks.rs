@@ -11,14 +11,14 @@ pub struct Block {
     pub range: Range,
     /// Their pool.
     pub pool: PoolId,
-    /// The ordinal that holds the first of them.
+    /// The ordinal that holds the first address.
     pub first_ordinal: u32,
-    /// How many there are.
+    /// The number of addresses.
     pub count: u32,
 }
 
 impl Block {
-    /// The block with the address of a holding behind it. `None` if the two are not consecutive.
+    /// `None` if the holding does not continue the block.
     fn extended(&self, holding: &Holding) -> Option<Block> {
         let is_next = self.pool == holding.pool
             && self.first_ordinal.checked_add(self.count) == Some(holding.ordinal)
@@ -28,7 +28,7 @@ impl Block {
     }
 }
 
-/// The blocks of these current addresses, by first ordinal, and IPv4 before IPv6. Former addresses are in none.
+/// The blocks of these current addresses, by first ordinal, and IPv4 before IPv6. Superseded addresses are left out.
 ///
 /// The holdings are by ordinal, as [`Ledger::holdings`](super::Ledger::holdings) returns them.
 pub fn blocks(holdings: &[Holding]) -> Vec<Block> {

@@ -28,7 +28,7 @@ const LAST: IpAddr =
 pub struct Violation {
     /// The name of the invariant.
     pub invariant: &'static str,
-    /// What breaks it.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -123,11 +123,11 @@ impl Ledger {
         (!agrees || !held).then_some(Violation { invariant: "an Egress address is on at most one Node", what })
     }
 
-    /// An ordinal that is left (R6.16) is not wanted, and if it has no Pod, its retention ends.
+    /// An ordinal of a previous StatefulSet (R6.16) is not wanted, and if it has no Pod, its retention ends.
     fn check_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> Option<Violation> {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal))?;
         let left = row.left?;
-        // Otherwise the next entries still have to look at it.
+        // Otherwise a later entry still has to reconcile it.
         let reservation = self.tables().reservations().get(id).filter(|row| row.pending.is_none())?;
         let spec = reservation.spec.as_ref();
         let wanted = spec.is_some_and(|spec| spec.wanted().contains(&ordinal));
@@ -236,7 +236,7 @@ impl Ledger {
         }
     }
 
-    /// What is derived is equal to what the rows alone give.
+    /// Checks that the indexes equal those rebuilt from the rows.
     fn check_derived(&self, found: &mut Vec<Violation>) {
         let mut differs = |what: String| {
             found.push(Violation { invariant: "the indexes match the rows", what });
@@ -280,9 +280,8 @@ impl Ledger {
         }
     }
 
-    /// Checks the invariants of single rows, of at most `limit` rows after the key `after`. Returns the last key that
-    /// it looked at, which is `after` for the next part, and `None` when there are no more. Each part is cheap, for a
-    /// ledger that others wait for.
+    /// Checks at most `limit` rows after the key `after`. Returns the last key checked, to pass as the next `after`, or
+    /// `None` at the end. Each call is short, so the ledger's lock is not held for long.
     pub fn check_part(&self, after: Option<&Key>, limit: usize) -> (Vec<Violation>, Option<Key>) {
         let tables = self.tables();
         let behind = |key: Key| after.is_none_or(|after| key > *after).then_some(key);

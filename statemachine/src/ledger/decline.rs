@@ -11,7 +11,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::row::CoolingRow;
 use crate::{Family, Millis};
 
-/// How long a declined address cools. A host that keeps it then delays one Pod a day.
+/// The cool-down of an address that another host answered for. A host that keeps it delays one Pod a day.
 const DECLINED_FOR: Millis = 24 * 60 * 60 * 1000;
 
 impl Ledger {

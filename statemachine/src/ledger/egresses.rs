@@ -1,4 +1,4 @@
-//! Egress commands and Egress IP allocation (`spec/10-egress.md`). `nodes` assigns the IPs to Nodes.
+//! Egress commands and egress IP allocation (`spec/10-egress.md`). `nodes` assigns the IPs to Nodes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use crate::row::{CreationKey, EgressItemRow, EgressRest, EgressRow, EgressSpread
 use crate::stamp::Stamp;
 use crate::waiting::Waiting;
 
-/// Most addresses of one Egress.
+/// The maximum number of IPs of one Egress.
 const MAX_ITEMS: usize = 16;
 
 /// R10.1
@@ -55,8 +55,8 @@ pub(super) fn external(name: &Name) -> PoolId {
     PoolId { kind: PoolKind::ExternalIpPool, name: name.clone() }
 }
 
-/// What an item becomes when it is put again, and whether it keeps what it has: R10.5 to R10.11. The addresses in
-/// `chosen` are named, but were not asked for: R16.27.
+/// The new row of an item, and whether it keeps its address: R10.5 to R10.11. The addresses in `chosen` are named, but
+/// were not requested by a user: R16.27.
 fn matched(old: Option<&EgressRow>, item: &EgressItem, chosen: &[IpAddr]) -> (EgressItemRow, bool) {
     let was_chosen = item.pool.is_some() && item.address.is_some_and(|address| chosen.contains(&address));
     let (of_ledger, asked) = if was_chosen { (item.address, None) } else { (None, item.address) };
@@ -67,7 +67,7 @@ fn matched(old: Option<&EgressRow>, item: &EgressItem, chosen: &[IpAddr]) -> (Eg
             (before.clone(), true)
         }
         Some(before) if before.asked.is_some() && before.asked == item.address => (before.clone(), true),
-        // It need not move for want of a name.
+        // The spec no longer names the address, which is no reason to change it.
         Some(before) if item.address.is_none() && before.asked.is_some() && before.waiting.is_none() => {
             (EgressItemRow { asked: None, chosen: before.asked, ..before.clone() }, true)
         }
@@ -89,7 +89,7 @@ fn is_declared(row: &EgressRow, rest: &Name, put: &PutEgress, chosen: &[IpAddr])
         && row.items.iter().zip(&put.items).all(as_recorded)
 }
 
-/// An item as it is recorded before it is served. An address that was chosen for it elsewhere is not granted to it yet.
+/// An item's row before allocation. An address that another allocator chose is not granted yet.
 fn declared(item: &EgressItemRow, kept: bool) -> EgressItemRow {
     if kept || item.pool.is_none() { item.clone() } else { EgressItemRow { chosen: None, ..item.clone() } }
 }
@@ -138,8 +138,8 @@ impl Ledger {
         }
     }
 
-    /// Declares an Egress: R10.2 to R10.4. Its items are served at once if `serve` is set, and wait for a later entry
-    /// otherwise: R10.12. Returns the addresses that it named and cannot have, and why.
+    /// Declares an Egress: R10.2 to R10.4. Its IPs are allocated at once if `serve` is set, and otherwise in a later
+    /// entry: R10.12. Returns the named addresses that it cannot have, and why.
     fn declare_egress(
         &mut self,
         source: &Source,
@@ -165,7 +165,7 @@ impl Ledger {
         Ok(self.redeclare(source, put, old, &items, serve))
     }
 
-    /// Records an Egress that is there already: R10.9, R10.10, R10.21, R15.10.
+    /// Writes a new or changed Egress: R10.9, R10.10, R10.21, R15.10.
     fn redeclare(
         &mut self,
         source: &Source,
@@ -186,7 +186,7 @@ impl Ledger {
                 self.free_item(address);
             }
         }
-        // To free an address has stamped the previous row.
+        // Releasing an address has stamped the previous row.
         let freed = self.tables().egresses().get(&put.name).map(|row| row.stamp);
         let row = EgressRow {
             source: source.clone(),
@@ -229,8 +229,8 @@ impl Ledger {
         }
     }
 
-    /// Grants an item its address, or records what it waits for: R10.13, R10.14. `was_chosen` is an address that was
-    /// chosen for it elsewhere. Returns what keeps the item from being served.
+    /// Grants an item its address, or records and returns its pending reason: R10.13, R10.14. `was_chosen` is an
+    /// address that another allocator chose for it.
     pub(super) fn serve_item(&mut self, name: &Name, position: u32, was_chosen: Option<IpAddr>) -> Option<Waiting> {
         let item = self.item(name, position)?;
         match self.find_for_item(name, &item, was_chosen) {
@@ -308,7 +308,7 @@ impl Ledger {
         }
     }
 
-    /// What must hold before a waiting item can be served.
+    /// The preconditions of a pending item.
     pub(super) fn conditions_of_item(&self, name: &Name, position: u32) -> Vec<Condition> {
         let item = self.item(name, position);
         let Some((pool, asked)) = item.and_then(|item| Some((external(item.pool.as_ref()?), item.asked))) else {
@@ -317,7 +317,7 @@ impl Ledger {
         if !self.tables().pools().contains_key(&pool) {
             return vec![Condition::Never];
         }
-        // What is closed to all others can be had at once: R4.23, R4.24.
+        // The Egress can get its own closed address at once: R4.23, R4.24.
         let space = self.spaces().pool(&pool);
         let mut kept = self.holders().cooling_for(&OwnerKey::Egress(name.clone())).into_iter();
         if kept.any(|own| asked.is_none_or(|asked| asked == own) && space.is_some_and(|space| space.is_closed(own))) {
@@ -330,7 +330,7 @@ impl Ledger {
         }]
     }
 
-    /// What an item of an Egress waits for as things are now. `None` if it does not wait.
+    /// The current pending reason of an Egress's item, if it is pending.
     pub fn item_waiting(&self, name: &Name, position: u32) -> Option<Waiting> {
         let item = self.item(name, position)?;
         let (_, recorded) = item.waiting.clone()?;
@@ -354,13 +354,13 @@ impl Ledger {
         self.put(name.clone(), row);
     }
 
-    /// Takes an Egress's address from its Node, and frees it: R10.19.
+    /// Unassigns and releases an egress IP: R10.19.
     fn free_item(&mut self, address: IpAddr) {
         self.unplace(address, MoveReason::AddressGone);
         self.release(address);
     }
 
-    /// Looks again at what an Egress has of a pool that changed or was deleted: R10.15 to R10.17.
+    /// Reconciles an Egress's items with a pool that changed or was deleted: R10.15 to R10.17.
     pub(super) fn look_at_items(&mut self, name: &Name, pool: &PoolId) {
         let items = self.tables().egresses().get(name).map(|row| row.items.clone()).unwrap_or_default();
         for (position, item) in (0u32..).zip(items).filter(|(_, item)| item.pool.as_ref() == Some(&pool.name)) {

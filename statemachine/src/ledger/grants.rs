@@ -44,7 +44,7 @@ fn check_grant(grant: &Grant) -> Result<(), Rejection> {
     check_wish(&grant.pools, &grant.addresses)
 }
 
-/// Refuses too many pools, and too many addresses by name: R9.5.
+/// Rejects too many pools or requested addresses: R9.5.
 pub(super) fn check_wish(pools: &[Name], addresses: &[IpAddr]) -> Result<(), Rejection> {
     if pools.len() > ReserveSpec::POOLS_MAX {
         let allowed = format!("at most {} pools", ReserveSpec::POOLS_MAX);
@@ -60,7 +60,7 @@ pub(super) fn check_wish(pools: &[Name], addresses: &[IpAddr]) -> Result<(), Rej
     Ok(())
 }
 
-/// The UID of an owner, and the source that asked for its grant. Other holders have neither.
+/// Only named owners and Pods have both.
 fn identity(holder: &Holder) -> Option<(&Name, &Source)> {
     match holder {
         Holder::Named { uid, source, .. } => Some((uid, source)),
@@ -69,7 +69,6 @@ fn identity(holder: &Holder) -> Option<(&Name, &Source)> {
     }
 }
 
-/// Whether both are the same owner, with the same UID.
 pub(super) fn same(a: &Holder, b: &Holder) -> bool {
     OwnerKey::of(a) == OwnerKey::of(b) && identity(a).is_some() && identity(a).unzip().0 == identity(b).unzip().0
 }
@@ -101,7 +100,7 @@ impl Ledger {
             }
         }
         if !same_uid && matches!(grant.owner, Owner::Pod(_)) {
-            // That is safe: if the grant is refused, the whole command is taken back.
+            // This is safe: a rejected grant rolls back the whole command.
             self.release_all(&held);
             return self.grant_new(&new, tenant, &pools, &grant.addresses);
         }
@@ -126,7 +125,7 @@ impl Ledger {
         self.held_by(&OwnerKey::Pod(namespace.clone(), name.clone()))
     }
 
-    /// Refuses a Grant that asks for something else than what the owner holds: R9.9, R9.10.
+    /// Rejects a `Grant` that does not match the owner's addresses: R9.9, R9.10.
     pub(super) fn still_fits(
         &self,
         held: &[(IpAddr, GrantRow)],
@@ -213,7 +212,7 @@ impl Ledger {
         Ok(outcome)
     }
 
-    /// The pool that gives an address asked for by name: R4.16.
+    /// Returns the pool of an explicitly requested address, if the owner may have it: R4.16.
     fn asked_for(&self, owner: &OwnerKey, pools: &[PoolId], address: IpAddr) -> Result<PoolId, Rejection> {
         let Some(pool) = self.pool_giving(pools, address) else {
             return Err(Rejection::AddressOutside { address, pools: pools.to_vec() });
@@ -227,7 +226,7 @@ impl Ledger {
         }
     }
 
-    /// Frees what a Pod of this name but another UID holds outside reservations.
+    /// Releases the addresses outside reservations of a Pod with this name but another UID.
     pub(super) fn free_former_pod(&mut self, namespace: &Name, name: &Name, uid: &Name) {
         for (address, row) in self.held_by_pod(namespace, name) {
             if identity(&row.holder).is_some_and(|(held_by, _)| held_by != uid) {
@@ -269,7 +268,7 @@ impl Ledger {
                 may_end("Pod", &release.owner, &pod.source, source)?;
             }
             if right {
-                // What another Pod of this name holds stays with that Pod: R7.10.
+                // Another Pod of this name keeps its addresses: R7.10.
                 let own =
                     |(_, row): &&(IpAddr, GrantRow)| identity(&row.holder).is_some_and(|(uid, _)| *uid == release.uid);
                 let own: Vec<(IpAddr, GrantRow)> = held.iter().filter(own).cloned().collect();

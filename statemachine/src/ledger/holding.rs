@@ -11,7 +11,7 @@ use crate::stamp::Stamp;
 use crate::{Name, Range};
 
 impl Ledger {
-    /// Whether an address lies in the ranges in effect of this pool: R3.19.
+    /// R3.19
     pub(super) fn is_live(&self, pool: &PoolId, address: IpAddr) -> bool {
         self.spaces().is_live(pool, address)
     }
@@ -76,7 +76,7 @@ impl Ledger {
         }
     }
 
-    /// Ends the retired row of a pool, of which nothing is held any more: R3.30.
+    /// Removes a retired pool that has no allocated address left: R3.30.
     fn drop_retired(&mut self, pool: &PoolId) {
         if let Some(row) = self.remove::<RetiredRow>(pool) {
             self.emit(Event::Retired { pool: pool.clone(), held: 0 });
@@ -106,7 +106,6 @@ impl Ledger {
         }
     }
 
-    /// Ends the cooling of an address, if it cools.
     pub(super) fn forget_cooling(&mut self, address: IpAddr) {
         self.remove::<CoolingRow>(&address);
     }
@@ -121,7 +120,7 @@ impl Ledger {
         }
     }
 
-    /// Notes that an address of a pool was granted, bound or freed: R15.6, R15.9.
+    /// Records that an address of a pool was granted, bound or released: R15.6, R15.9.
     pub(super) fn stamp_use(&mut self, pool: &PoolId, address: IpAddr, stamp: Stamp) {
         if self.is_live(pool, address) && self.tables().pools().contains_key(pool) {
             self.put(pool.clone(), PoolUse { stamp });

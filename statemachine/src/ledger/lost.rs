@@ -74,7 +74,7 @@ impl Ledger {
         self.tables().lost().contains_key(&address) || self.derived().attached_to(address).next().is_some()
     }
 
-    /// The row of an address that is kept, although no Pod can run with it any more.
+    /// The row of an address that is still retained, although no Pod can be running with it.
     pub(super) fn kept_in_vain(&self, address: IpAddr) -> Option<CoolingRow> {
         self.tables().cooling().get(&address).filter(|row| row.until.is_none() && !self.may_be_in_use(address))
     }

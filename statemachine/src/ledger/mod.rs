@@ -77,35 +77,33 @@ pub use identities::Held;
 pub use plan::Needed;
 pub use views::{Holding, Usage};
 
-/// An entry with commands moves the ledger's time forward by this at most (R1.7). A leader that finds the ledger further
-/// behind, and believes its own clock, first proposes empty entries.
+/// An entry with commands moves the ledger's time forward by this at most (R1.7). A leader that finds the ledger
+/// further behind, and trusts its own clock, first proposes empty entries.
 pub const TIME_STEP_MAX: Millis = 60 * 60 * 1000;
 
 /// The state machine. Equal logs make equal ledgers.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     state: State,
-    /// How far the entry being applied has come.
     now: Now,
     changes: Vec<Change>,
-    /// Notes on addresses that the command being applied gave: R4.17.
+    /// The notes on addresses that the current command allocated: R4.17.
     noted: Vec<(OwnerKey, IpAddr, Note)>,
     /// For each Node, the latest command of the entry that changed it, its session or its exclusions: R11.23.
     node_causes: BTreeMap<Name, Cause>,
     /// The latest entry may have left work to the next.
     unfinished: bool,
-    /// Work that is not continued now.
     left_alone: LeftAlone,
 }
 
-/// Work that had begun before a preview. The preview shows what its command does, and not what others had begun.
+/// Work that began before a preview. It is skipped, so that the preview shows only the effects of its own command.
 #[derive(Clone, Debug, Default)]
 struct LeftAlone {
     reservations: BTreeSet<StatefulSetId>,
     pools: BTreeSet<PoolId>,
 }
 
-/// The entry being applied: the clock as it has it, what causes its next changes, and what it spent.
+/// The entry being applied: its clock, the cause of its next changes, and its budget use.
 #[derive(Clone, Debug)]
 struct Now {
     revision: Revision,
@@ -114,7 +112,7 @@ struct Now {
     placements: Revision,
     rules: Rules,
     cause: Cause,
-    /// What the entry spent of its budget: R18.2.
+    /// R18.2
     spent: u64,
 }
 
@@ -125,26 +123,26 @@ impl Default for Now {
     }
 }
 
-/// What one entry did.
+/// The result of applying one entry.
 #[derive(Clone, Debug, Default)]
 pub struct Applied {
     /// One for each command, in order.
     pub outcomes: Vec<Result<Outcome, Rejection>>,
-    /// What changed, by ascending revision, without gaps.
+    /// The changes, by ascending revision, without gaps.
     pub changes: Vec<Change>,
-    /// The rows that were put or removed. [`Tables::row`] gives what is to be stored of each.
+    /// The keys of the rows that were put or removed. [`Tables::row`] returns each one's new value.
     pub touched: BTreeSet<Key>,
-    /// Those of them that were not there before the entry.
+    /// The touched keys that had no row before the entry.
     pub fresh: BTreeSet<Key>,
 }
 
-/// Rows that cannot be a ledger's.
+/// A row that is invalid in a ledger.
 #[derive(Debug, thiserror::Error)]
 #[error("row {key:?}: {why}")]
 pub struct BadRow {
-    /// Which row.
+    /// The row's key.
     pub key: Key,
-    /// What is wrong with it.
+    /// The reason.
     pub why: String,
 }
 
@@ -218,7 +216,7 @@ impl Ledger {
         self.node_causes.clear();
     }
 
-    /// Ends an entry: places Egress addresses (R11.17, R11.30) and stores the clock (R15.11).
+    /// Ends an entry: places egress IPs (R11.17, R11.30) and stores the clock (R15.11).
     fn finish(&mut self) {
         self.place_for_all();
         let Now { revision, time, placements, rules, .. } = self.now;
@@ -227,7 +225,7 @@ impl Ledger {
             self.put((), clock);
         }
         self.state.commit();
-        // The next entry sees whether there is anything left to do. Finding out here would mean to try all who wait.
+        // The next entry finds out whether work is left. Doing so here would mean retrying every waiter.
         self.unfinished = !self.has_budget() || self.scheduler().is_behind();
     }
 
@@ -250,7 +248,6 @@ impl Ledger {
         self.state.commit();
     }
 
-    /// Whether less than the budget is spent.
     fn has_budget(&self) -> bool {
         self.now.spent < self.budget()
     }
@@ -264,7 +261,7 @@ impl Ledger {
         u64::from(self.tables().settings().entry_changes)
     }
 
-    /// Applies one command and its consequences, or takes it all back: R1.2, R1.5, R1.10, R18.4, R18.5.
+    /// Applies one command and its side effects, or rolls it all back: R1.2, R1.5, R1.10, R18.4, R18.5.
     fn command(&mut self, term: u64, command: &Command) -> Result<Outcome, Rejection> {
         if needs_placing(&command.action) {
             self.place_so_far();
@@ -294,7 +291,7 @@ impl Ledger {
         Ok(outcome)
     }
 
-    /// Does what a command says. Those that do not get its source are open to every source: R1.13.
+    /// Handlers that do not take `source` are open to every source: R1.13.
     fn act(&mut self, source: &Source, action: &Action) -> Result<Outcome, Rejection> {
         self.allowed(action)?;
         match action {
@@ -337,7 +334,7 @@ impl Ledger {
         }
     }
 
-    /// Continues work that was left, and lets those go on who wait, while there is budget: R18.9, R18.10, R18.11, R8.8.
+    /// Resumes unfinished work and retries waiters while there is budget: R18.9, R18.10, R18.11, R8.8.
     fn consequences(&mut self) {
         while self.has_budget() {
             let (derived, left_alone) = (self.derived(), &self.left_alone);

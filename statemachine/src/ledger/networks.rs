@@ -63,7 +63,7 @@ impl Ledger {
         if let Some(expected) = expected {
             return vec![all.swap_remove(expected)];
         }
-        // Multus numbers its interfaces otherwise than expected if it is configured with further default networks.
+        // Multus numbers its interfaces differently if it is configured with additional default networks.
         all.retain(|((id, ordinal), _)| {
             let has_one = || self.addresses_of_ordinal(id, *ordinal).iter().any(|it| attach.addresses.contains(it));
             id.network().is_none()
@@ -79,7 +79,7 @@ impl Ledger {
         rules::reserves_by_network(self.now.rules) && is_standalone && items.iter().all(of_pod)
     }
 
-    /// Binds a Pod. If it is the first of its ordinal, the ordinal takes over what it holds: R24.7, R24.8.
+    /// Binds a Pod. If it is the first of its ordinal, the ordinal takes over the Pod's addresses: R24.7, R24.8.
     pub(super) fn take_over_and_bind(
         &mut self,
         source: &Source,

@@ -1,4 +1,4 @@
-//! Node commands, and the recording of the scheduler's Egress IP placements (`spec/11-placement.md`,
+//! Node commands, and the recording of the scheduler's egress IP placements (`spec/11-placement.md`,
 //! `spec/12-operators.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use crate::settings::Policy;
 use crate::stamp::Stamp;
 use crate::{Millis, Name, rules};
 
-/// Most moves of one rebalancing.
+/// The maximum number of moves in one `Rebalance`.
 const MAX_MOVES: u32 = 256;
 
 /// R11.39
@@ -31,8 +31,7 @@ fn clamped(capacity: Option<i64>) -> Option<u32> {
     capacity.and_then(|asked| u32::try_from(asked.clamp(0, CAPACITY_MAX)).ok())
 }
 
-/// A Node as it is put. It keeps the stamp and the drain of the old row, if there is one, and the fence until its kubelet
-/// is ready (R12.17).
+/// Keeps the stamp and the drain of the old row, if there is one, and the fence until the kubelet is ready (R12.17).
 fn declared(source: &Source, put: &PutNode, old: Option<&NodeRow>, time: Millis) -> NodeRow {
     let unchanged = old.filter(|row| row.kubelet == put.kubelet && row.uid == put.uid);
     NodeRow {
@@ -51,7 +50,7 @@ fn declared(source: &Source, put: &PutNode, old: Option<&NodeRow>, time: Millis)
 
 /// The causes that placements at the end of an entry have: R11.23, R11.42.
 struct EntryCauses {
-    /// Of each address that the entry granted, the cause of its grant.
+    /// The cause of each grant of the entry.
     granted: BTreeMap<IpAddr, Cause>,
     /// The cause of the entry's latest change.
     last: Cause,
@@ -140,8 +139,8 @@ impl Ledger {
         self.tried(change, Ledger::unplaced_since)
     }
 
-    /// Makes a change, places everything, counts something, and takes it all back. `count` also gets the position of
-    /// the first change that was made.
+    /// Makes a change, places everything, calls `count`, and rolls it all back. `count` also gets the index of the
+    /// first change made.
     fn tried(&mut self, change: impl FnOnce(&mut Ledger), count: impl FnOnce(&Ledger, usize) -> usize) -> usize {
         let (mark, now, changes) = (self.state.mark(), self.now.clone(), self.changes.len());
         change(self);
@@ -288,7 +287,7 @@ impl Ledger {
         by_age.into_iter().rev().map(|(_, address)| address).collect()
     }
 
-    /// A placement pass that is part of the command in progress: R11.19, R11.22.
+    /// A placement pass that is part of the current command: R11.19, R11.22.
     pub(super) fn place_now(&mut self) {
         self.place_up_to(self.most_placements());
     }
@@ -345,8 +344,8 @@ impl Ledger {
         unplaced.into_iter().filter(|address| !self.tables().placements().contains_key(address)).count()
     }
 
-    /// Writes down what the scheduler decided. With `causes` of the entry, the cause of each change is as in R11.23 and
-    /// R11.42, and otherwise it is the command in progress.
+    /// Records the scheduler's decisions. With `causes`, each change's cause follows R11.23 and R11.42; otherwise it is
+    /// the current command.
     fn realise(&mut self, decisions: Vec<Decision>, pinned: bool, causes: Option<&EntryCauses>) -> Vec<Move> {
         let mut moves = Vec::with_capacity(decisions.len());
         for Decision { ip: address, egress, from, to, why } in decisions {

@@ -12,16 +12,16 @@ use crate::row::GrantRow;
 use crate::waiting::Waiting;
 use crate::{Family, Name};
 
-/// The most entries, and the most addresses that are gone, that one Observe names. Some 100 KB are enough for them.
-/// Entries for the same ordinals come on top.
+/// The maximum number of entries, and of gone addresses, in one `Observe`: about 100 KB. Further entries for the same
+/// ordinals come on top.
 const NAMED_MAX: usize = 1_000;
 
 impl Ledger {
-    /// What an Observe has to say, so that the ledger knows this whole list of an IPPool: R14.24. It says nothing if the
-    /// ledger knows the list.
+    /// Builds the `Observe` that brings the ledger up to date with this full list of an IPPool: R14.24. It is empty if
+    /// nothing differs.
     ///
-    /// The Pods of the ordinals in `rebound` are unbound right before the command. So all entries that concern these
-    /// ordinals are named, too.
+    /// The Pods of the ordinals in `rebound` are unbound right before the command, so all entries for these ordinals
+    /// are included.
     pub fn unobserved(&self, pool: &Name, list: &[Observed], rebound: &BTreeSet<(StatefulSetId, u32)>) -> Observe {
         let id = PoolId { kind: PoolKind::IpPool, name: pool.clone() };
         let entries = by_address(list);
@@ -88,7 +88,7 @@ impl Ledger {
         Ok(Outcome { waiting, ..Outcome::default() })
     }
 
-    /// Who is to hold the address of an entry from now on. `None` if its holder keeps it.
+    /// `None` if the current holder keeps the address.
     fn holder_by(&self, pool: &PoolId, entry: &Observed, entries: &BTreeMap<IpAddr, &Observed>) -> Option<Holder> {
         let held_by = self.tables().grants().get(&entry.address).map(|grant| grant.holder);
         match &held_by {

@@ -14,8 +14,8 @@ use crate::outcome::{Granted, Note, Outcome};
 use crate::waiting::Waiting;
 
 impl Ledger {
-    /// Fills in what was granted, what the object waits for, and the notes. `since` is the index of the command's first
-    /// change in the entry.
+    /// Fills in the grants, the pending reasons and the notes. `since` is the index of the command's first change in
+    /// the entry.
     pub(super) fn describe(&self, action: &Action, since: usize, outcome: &mut Outcome) {
         self.describe_granted(action, since, outcome);
         outcome.notes.extend(self.notes_on_addresses(action));
@@ -66,7 +66,7 @@ impl Ledger {
         }
     }
 
-    /// What was noted of addresses that the object of the command was given: R4.18, R4.19.
+    /// The notes on the addresses allocated to the command's object: R4.18, R4.19.
     fn notes_on_addresses(&self, action: &Action) -> Vec<Note> {
         let of_object = |owner: &OwnerKey| match (action, owner) {
             (Action::Reserve(reserve), OwnerKey::Reservation(id)) => *id == reserve.id,

@@ -18,21 +18,20 @@ use crate::object::{PoolId, StatefulSetId};
 use crate::row::CoolingRow;
 use crate::waiting::Waiting;
 
-/// What is to be done for a reservation.
+/// The planned allocations of a reservation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
-    /// Former addresses that become current again, by ordinal: R5.11. A current one in their place becomes former.
+    /// Superseded addresses that become current again, by ordinal: R5.11. They supersede the current ones.
     pub(super) restored: Vec<(u32, IpAddr)>,
-    /// New current addresses, by ordinal. What was current becomes former. These are the first ones of all that are
-    /// needed, as many as the caller asked for.
+    /// New current addresses, by ordinal, which supersede the old ones. Limited to as many as the caller requested.
     pub(super) given: Vec<(u32, PoolId, IpAddr)>,
-    /// How many new addresses are needed in all.
+    /// The total number of new addresses needed.
     pub(super) needs: usize,
-    /// What the reservation waits for after that.
+    /// The pending reasons that remain afterwards.
     pub(super) waiting: Vec<Waiting>,
 }
 
-/// What a reservation needs of one family, and from where it may get that.
+/// The addresses of one family that a reservation lacks, and the pools that may provide them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Needed {
     /// The family.
@@ -55,9 +54,9 @@ struct FamilyPlan<'a> {
     family: Family,
     pools: Vec<PoolId>,
     fixed: Vec<IpAddr>,
-    /// The current addresses by ordinal, as they are once former ones are restored.
+    /// The current addresses by ordinal, after superseded ones are restored.
     current: Cow<'a, Runs>,
-    /// What the reservation holds of the family, if that is one block of addresses that are all right.
+    /// The reservation's addresses of this family, if they are one block and all valid.
     standing: Option<(PoolId, Block)>,
 }
 
@@ -69,8 +68,8 @@ impl FamilyPlan<'_> {
 }
 
 impl Ledger {
-    /// What the reservation would be given now, and what it would wait for: R5.15, R5.19, R5.27. Of the new addresses
-    /// it returns at least the first `most`.
+    /// Computes the allocations and the pending reasons: R5.15, R5.19, R5.27. Returns at least the first `most` new
+    /// addresses.
     pub(super) fn plan(&self, id: &StatefulSetId, spec: &ReserveSpec, most: usize) -> Plan {
         let mut plan = Plan::default();
         if spec.pools.is_empty() {
@@ -117,7 +116,7 @@ impl Ledger {
         plan
     }
 
-    /// What the reservation needs, whether or not it can be had now.
+    /// The addresses that the reservation lacks, available or not.
     pub(super) fn needed(&self, id: &StatefulSetId, spec: &ReserveSpec) -> Vec<Needed> {
         let (empty, mut restored) = (Holdings::default(), Plan::default());
         let families = self.family_plans(self.holders().of(id).unwrap_or(&empty), spec, &mut restored);
@@ -130,8 +129,8 @@ impl Ledger {
         families.into_iter().map(need).filter(|needed| !needed.ordinals.is_empty()).collect()
     }
 
-    /// The families of the pools named. Former addresses that are right take the place of current ones that are not,
-    /// and are put into `plan.restored`: R5.11, R5.13.
+    /// One plan per family of the named pools. Valid superseded addresses replace invalid current ones, and are added
+    /// to `plan.restored`: R5.11, R5.13.
     fn family_plans<'a>(&self, holdings: &'a Holdings, spec: &'a ReserveSpec, plan: &mut Plan) -> Vec<FamilyPlan<'a>> {
         let mut families = Vec::new();
         for family in Family::ALL {
@@ -159,7 +158,7 @@ impl Ledger {
         families
     }
 
-    /// Gives ordinals in need what is closed to all others: R5.30. That counts as held from then on.
+    /// Returns closed addresses to the ordinals that held and need them: R5.30. They count as held from then on.
     fn give_back(
         &self,
         id: &StatefulSetId,
@@ -184,13 +183,13 @@ impl Ledger {
         given
     }
 
-    /// The pool of an address that is held, or that is given back.
+    /// The pool of an address that is held or reclaimed.
     fn pool_of(&self, address: IpAddr) -> Option<PoolId> {
         let held = self.tables().grants().get(&address).map(|grant| grant.pool);
         held.or_else(|| self.spaces().pool_with(address).cloned())
     }
 
-    /// What a reservation holds of a family, if that is one block (R4.9) of one of these pools.
+    /// The reservation's addresses of a family, if they are one block (R4.9) of one of these pools.
     fn standing(&self, holdings: &Holdings, family: Family, pools: &[PoolId]) -> Option<(PoolId, Block)> {
         let block = holdings.block(family).filter(|_| holdings.former(family).is_empty())?;
         let pool = &self.tables().grants().get(&block.first)?.pool;
@@ -198,7 +197,7 @@ impl Ledger {
         (range.contains(block.last) && pools.contains(pool)).then(|| (pool.clone(), block))
     }
 
-    /// Whether an address is right for its ordinal: R5.10.
+    /// R5.10
     fn is_right(&self, part: &FamilyPlan<'_>, ordinal: u32, address: IpAddr) -> bool {
         let stays =
             self.pool_of(address).is_some_and(|pool| part.pools.contains(&pool) && self.is_live(&pool, address));
@@ -206,7 +205,7 @@ impl Ledger {
         stays && (!bound_to || part.fixed_for(ordinal) == Some(address))
     }
 
-    /// The wanted ordinals that can be served, and what the others wait for: R5.16, R5.17.
+    /// The wanted ordinals that can get addresses, and the pending reasons of the others: R5.16, R5.17.
     fn served(spec: &ReserveSpec, families: &[FamilyPlan<'_>]) -> (std::ops::Range<u32>, Vec<Waiting>) {
         let wanted = spec.wanted();
         let mut end = wanted.end;
@@ -241,7 +240,7 @@ impl Ledger {
         (spec.replicas > 0).then(|| Waiting::AddressOutside { address, pools: Vec::new() })
     }
 
-    /// Finds an address for each of these ordinals, or all that is in the way: R5.21 to R5.23, R20.7, R20.8.
+    /// Finds an address for each of these ordinals, or all pending reasons: R5.21 to R5.23, R20.7, R20.8.
     fn serve(
         &self,
         id: &StatefulSetId,
@@ -323,8 +322,8 @@ impl Ledger {
         if barred.is_empty() { Ok(given) } else { Err(barred) }
     }
 
-    /// The first `most` addresses of what [`Ledger::behind_block`] gives, found without a look at each address. `None`
-    /// if they cannot be found so.
+    /// The first `most` addresses of `extend_block_by_scan`, without checking each one. `None` if this fast path does
+    /// not apply.
     fn behind_standing(
         &self,
         part: &FamilyPlan<'_>,
@@ -343,7 +342,7 @@ impl Ledger {
         needs.iter().zip(1u128..).take(most).map(address).collect()
     }
 
-    /// The addresses right behind the block, one for each ordinal in need, if its pool is open: R5.21.
+    /// The addresses right after the block, one for each ordinal in `needs`, if its pool is in `open`: R5.21.
     fn behind_block(
         &self,
         id: &StatefulSetId,
@@ -374,14 +373,14 @@ impl Ledger {
         Some(given)
     }
 
-    /// Whether an address cools for the reservation's own sake: R4.4.
+    /// Whether the reservation is the previous holder of a cooling address: R4.4.
     fn cooled_for(&self, id: &StatefulSetId, address: IpAddr) -> bool {
         let former = self.tables().cooling().get(&address).map(|row| row.former);
         matches!(former, Some(Holder::Ordinal { id: other, .. }) if other == *id)
     }
 
-    /// What must hold for a waiting reservation to be met: R8.3. The number of free addresses is enough to know that,
-    /// because the last pass of a search takes any of them (R4.12).
+    /// The preconditions of a pending reservation: R8.3. The number of free addresses is enough to decide them, because
+    /// the last pass of a search takes any free address (R4.12).
     pub(super) fn conditions_of_reservation(&self, id: &StatefulSetId) -> Vec<Condition> {
         let row = self.tables().reservations().get(id);
         let Some((spec, (_, recorded))) = row.and_then(|row| row.spec.as_ref().zip(row.waiting.as_ref())) else {
@@ -420,8 +419,7 @@ impl Ledger {
         conditions
     }
 
-    /// What must hold for fixed addresses of one family to be granted: each is free, and the Namespace may get as many
-    /// of each pool.
+    /// The preconditions for the fixed addresses of one family: each is free, and within the Namespace's quota.
     fn conditions_of_fixed(&self, id: &StatefulSetId, part: &FamilyPlan<'_>, fixed: &[IpAddr]) -> Vec<Condition> {
         let mut counts: BTreeMap<&PoolId, u128> = BTreeMap::new();
         for pool in fixed.iter().filter_map(|address| self.pool_giving(&part.pools, *address)) {
@@ -436,8 +434,8 @@ impl Ledger {
         fixed.iter().map(address).chain(counts.into_iter().map(share)).collect()
     }
 
-    /// What a waiting reservation waits for as things are now, which can differ from what is recorded (R8.9). Empty if
-    /// it does not wait.
+    /// The current pending reasons of a reservation, which can differ from the recorded ones (R8.9). Empty if it is not
+    /// pending.
     pub fn reservation_waiting(&self, id: &StatefulSetId) -> Vec<Waiting> {
         let Some(row) = self.tables().reservations().get(id) else { return Vec::new() };
         match (&row.spec, &row.waiting) {

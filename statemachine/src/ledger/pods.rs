@@ -14,8 +14,8 @@ use crate::stamp::Stamp;
 use crate::{Family, Name};
 
 impl Ledger {
-    /// Binds a Pod to its ordinal (R7.1, R5.2), after ending what stands in its way (R7.3). Refused if the source may
-    /// not end that (R7.7).
+    /// Binds a Pod to its ordinal (R7.1, R5.2), after ending conflicting bindings and grants (R7.3). Rejected if the
+    /// source may not end them (R7.7).
     pub(super) fn bind(
         &mut self,
         source: &Source,
@@ -53,7 +53,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Refuses a source that may not free what a Pod of this name but another UID holds outside reservations.
+    /// Rejects a source that may not release the addresses outside reservations of a Pod with this name but another
+    /// UID.
     pub(super) fn may_replace(&self, source: &Source, pod: &PodOwner) -> Result<(), Rejection> {
         for (_, row) in self.held_by_pod(&pod.namespace, &pod.name) {
             if let Holder::Pod { pod: former, source: recorded } = &row.holder
@@ -87,7 +88,7 @@ impl Ledger {
         self.put(key, row);
     }
 
-    /// Ends the bindings of a Pod, and frees what only that Pod kept: R7.4, R24.3.
+    /// Ends all bindings of a Pod, and releases the addresses that only it kept: R7.4, R24.3.
     pub(super) fn unbind_everywhere(&mut self, uid: &Name) {
         for ((id, ordinal), _) in self.bindings_of(uid) {
             self.unbind(&id, ordinal);
@@ -126,8 +127,8 @@ impl Ledger {
         };
         let since = |address: &IpAddr| self.tables().grants().get(address).map(|grant| grant.stamp.revision);
         let after_it_was_bound = |address: &&IpAddr| since(address) > Some(row.stamp.revision);
-        // The Pod started with the address that was current when it was bound. Of the addresses that became former
-        // since then, which stamped their grants, that one did so first.
+        // The Pod started with the address that was current when it was bound. Superseding stamps a grant, so that
+        // address has the earliest stamp after the binding.
         let bound_to = former.into_iter().flatten().filter(|address| names(address)).filter(after_it_was_bound);
         if let Some(address) = bound_to.min_by_key(|address| since(address)) {
             return Some(*address);
@@ -142,7 +143,7 @@ impl Ledger {
         (self.used_by_pod(id, *ordinal, Family::of(address)) == Some(address)).then_some(pod)
     }
 
-    /// The addresses of one ordinal, current and former ones, ascending.
+    /// The current and superseded addresses of one ordinal, ascending.
     pub fn addresses_of_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> Vec<IpAddr> {
         let held = self.holders().of(id).map(|held| held.of_ordinal(ordinal));
         held.into_iter().flatten().collect()

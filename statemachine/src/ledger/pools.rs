@@ -16,8 +16,7 @@ use crate::row::{PoolExclusions, PoolRow, PoolUse, PoolUser, PoolWork};
 use crate::waiting::Waiting;
 use crate::{Range, Revision, pool_spec};
 
-/// Waiting pools that can come into force together, with the revision of their first wait and the ranges that they
-/// want.
+/// Waiting pools that can take effect together, each with the revision of its first wait and its desired ranges.
 pub(super) type Together = Vec<(Revision, PoolId, Vec<Range>)>;
 
 impl Ledger {
@@ -43,7 +42,7 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// Records what is wanted. All but the ranges is in effect at once: R3.1, R3.2.
+    /// Records the desired spec. Everything but the ranges takes effect at once: R3.1, R3.2.
     pub(super) fn record_pool(
         &mut self,
         source: &Source,
@@ -87,8 +86,8 @@ impl Ledger {
         }
     }
 
-    /// Replaces a pool's effective ranges: R3.15 to R3.18. What is held outside them cools for `cool_down` when it is
-    /// freed. Returns whether anything is held outside them.
+    /// Replaces a pool's effective ranges: R3.15 to R3.18. Addresses held outside them get `cool_down` on release.
+    /// Returns whether there are any.
     fn set_ranges(&mut self, pool: &PoolId, ranges: &[Range], cool_down: u64) -> bool {
         let Some(row) = self.tables().pools().get(pool).filter(|row| row.ranges != ranges).cloned() else {
             return false;
@@ -123,7 +122,7 @@ impl Ledger {
         })
     }
 
-    /// What keeps the pool from these ranges because it is still held: R3.6, R3.7.
+    /// The held addresses that block the change to these ranges: R3.6, R3.7.
     fn still_held(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         let kept: BTreeSet<IpAddr> = self.kept_outside(pool, ranges).collect();
         let address = *kept.first()?;
@@ -131,7 +130,8 @@ impl Ledger {
         Some(Waiting::RangeStillHeld { address, by, held: kept.len() as u64 })
     }
 
-    /// The same for readers, of a pool that waits. Those of an IPPool are counted already, so this is cheaper.
+    /// Like `find_held_range_blocker`, for queries of a waiting pool. It is cheaper, because an IPPool has the count
+    /// already.
     fn still_held_now(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         if pool.kind == PoolKind::ExternalIpPool {
             return self.still_held(pool, ranges);
@@ -159,8 +159,8 @@ impl Ledger {
         items.iter().any(|item| item.chosen == Some(address))
     }
 
-    /// The waiting pools that can come into force together: R3.11, R3.12. For each of the others, also the address that
-    /// keeps its ranges, if one does.
+    /// The waiting pools that can take effect together: R3.11, R3.12. For each of the others, the address that blocks
+    /// it, if any.
     pub(super) fn judge_pools(&self) -> (Together, Vec<(Revision, Option<IpAddr>)>) {
         let wanted = |(since, pool): (Revision, &PoolId)| {
             let row = self.tables().pools().get(pool)?;
@@ -200,7 +200,7 @@ impl Ledger {
         (together, kept_by)
     }
 
-    /// What a pool waits for as things are now. `None` if it does not wait.
+    /// The current pending reason of a pool, if it is pending.
     pub fn pool_waiting(&self, pool: &PoolId) -> Option<Waiting> {
         let row = self.tables().pools().get(pool)?;
         let (_, recorded) = row.waiting.as_ref()?;
@@ -209,7 +209,7 @@ impl Ledger {
         Some(obstacle.unwrap_or_else(|| recorded.clone()))
     }
 
-    /// Records what a pool waits for: R3.8, R3.9.
+    /// Records or clears the pending reason of a pool: R3.8, R3.9.
     fn set_pool_waiting(&mut self, pool: &PoolId, obstacle: Option<Waiting>) {
         let Some(mut row) = self.tables().pools().get(pool).cloned() else { return };
         let object = ObjectId::Pool(pool.clone());
@@ -298,7 +298,7 @@ impl Ledger {
         }
     }
 
-    /// The first waits of someone who names a pool.
+    /// The revisions at which a pool user's requests first became pending.
     fn waits_of(&self, user: &PoolUser) -> Vec<Revision> {
         match user {
             PoolUser::Reservation(id) => {
@@ -312,7 +312,7 @@ impl Ledger {
         }
     }
 
-    /// Has everyone who names a pool look again, as far as the budget goes: R18.26, R18.29.
+    /// Reconciles the users of a pool, as far as the budget allows: R18.26, R18.29.
     pub(super) fn continue_pool_work(&mut self, pool: &PoolId) {
         let Some(work) = self.tables().pool_works().get(pool).cloned() else { return };
         let mut from = Bound::Included(work.next);
@@ -335,7 +335,6 @@ impl Ledger {
     }
 }
 
-/// What both have in common, in the order of the first.
 fn common(ranges: &[Range], others: &[Range]) -> Vec<Range> {
     ranges.iter().flat_map(|range| others.iter().filter_map(|other| range.intersection(*other))).collect()
 }

@@ -7,9 +7,9 @@ use crate::entry::Command;
 use crate::outcome::Rejection;
 
 impl Ledger {
-    /// What a command would change as an entry of its own, at the ledger's present time, with its consequences as far
-    /// as one entry goes. Work that earlier entries have left is no part of it. The term that the command is meant for
-    /// does not matter. The ledger stays as it is: the command is applied and taken back.
+    /// Returns the changes that a command would make as an entry of its own at the ledger's current time, including its
+    /// side effects within that entry. Unfinished work of earlier entries and the command's term are ignored. The
+    /// command is applied and rolled back, so the ledger is unchanged.
     pub fn preview(&mut self, command: &Command) -> Result<Vec<Change>, Rejection> {
         let unfinished = self.unfinished;
         let index = self.now.index;

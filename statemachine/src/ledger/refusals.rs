@@ -13,7 +13,7 @@ pub(super) fn unknown(kind: &str, name: &str) -> Rejection {
     Rejection::Unknown { kind: kind.into(), name: name.into() }
 }
 
-/// Refuses to touch what another source declared: R1.11, R1.12, R15.19.
+/// Rejects a change to an object that another source manages: R1.11, R1.12, R15.19.
 pub(super) fn same_source(kind: &str, name: &str, recorded: &Source, asking: &Source) -> Result<(), Rejection> {
     if recorded == asking {
         return Ok(());
@@ -21,7 +21,7 @@ pub(super) fn same_source(kind: &str, name: &str, recorded: &Source, asking: &So
     Err(Rejection::OtherSource { kind: kind.into(), name: name.into(), source_of: recorded.clone() })
 }
 
-/// Refuses to end a grant or a binding of another source, unless `api` asks for it: R1.14.
+/// Rejects the release of another source's grant or binding, unless the source is `api`: R1.14.
 pub(super) fn may_end(kind: &str, owner: &OwnerRef, recorded: &Source, asking: &Source) -> Result<(), Rejection> {
     if *asking == Source::Api { Ok(()) } else { same_source(kind, &owner.to_string(), recorded, asking) }
 }
@@ -31,7 +31,6 @@ pub(super) fn not_held(held_by_uid: Option<Name>, revision: Option<Revision>) ->
     Outcome { notes: vec![Note::NotHeld { held_by_uid, revision }], ..Outcome::default() }
 }
 
-/// Refuses a field that has more than `most` of a unit.
 pub(super) fn at_most(field: &str, count: usize, most: usize, unit: &str) -> Result<(), Rejection> {
     if count > most {
         return Err(malformed(field, &format!("{count} {unit}"), &format!("at most {most} {unit}")));

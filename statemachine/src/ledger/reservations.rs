@@ -146,7 +146,7 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// Frees what was adopted for a StatefulSet that is gone before it was declared: R16.35.
+    /// Releases the adopted addresses of a StatefulSet that was deleted before it was declared: R16.35.
     fn release_undeclared(&mut self, source: &Source, release: &ReleaseReservation, row: &ReservationRow) -> Outcome {
         if row.source != *source || row.uid != release.uid || row.uid.is_empty() {
             return not_held(None, None);
@@ -157,7 +157,7 @@ impl Ledger {
         if self.now.revision == before && !is_pending { not_held(None, None) } else { Outcome::default() }
     }
 
-    /// Records what a reservation waits for, or that it waits no longer: R5.28, R5.29.
+    /// Records or clears the pending reasons of a reservation: R5.28, R5.29.
     pub(super) fn set_waiting(&mut self, id: &StatefulSetId, waiting: Vec<Waiting>) {
         let Some(mut row) = self.tables().reservations().get(id).cloned() else { return };
         let object = ObjectId::Reservation(id.clone());

@@ -7,24 +7,23 @@ use crate::mode::Mode;
 use crate::object::StatefulSetId;
 use crate::row::{ReservationRow, Retained};
 
-/// What is to become of an ordinal.
+/// The retention decision for an ordinal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OrdinalPlan {
-    /// The rule of a previous StatefulSet that left it, if one did.
+    /// The retention inherited from a previous StatefulSet, if any.
     pub(super) left: Option<Retention>,
     pub(super) fate: Fate,
 }
 
-/// Whether an ordinal keeps its addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It loses them, and its row.
+    /// Release the addresses, and delete the row.
     Free,
-    /// It keeps them; for a time only, if one is given.
+    /// Keep the addresses, until the deadline if there is one.
     Keep(Option<Retained>),
 }
 
-/// The rule for ordinals that are neither wanted nor left: R6.7, R6.8.
+/// The retention of ordinals that are neither wanted nor inherited: R6.7, R6.8.
 fn retention(mode: Mode, row: &ReservationRow) -> Retention {
     match &row.spec {
         Some(spec) if spec.pools.is_empty() => Retention::Release,
@@ -33,14 +32,14 @@ fn retention(mode: Mode, row: &ReservationRow) -> Retention {
     }
 }
 
-/// The rule for what a StatefulSet had, once it is deleted. Beside Antrea nothing outlives it: R17.7.
+/// In `antrea` mode no address outlives its StatefulSet: R17.7.
 pub(super) fn when_deleted(mode: Mode, row: &ReservationRow) -> Retention {
     if mode == Mode::Antrea { Retention::Release } else { row.when_deleted }
 }
 
 impl Ledger {
-    /// What is to become of an ordinal: R6.4 to R6.9, R6.27. `leaves` is the rule of a takeover that is in progress, by which
-    /// the ordinal is left if it is not wanted: R6.16, R6.19 to R6.21. `None` if there is no such reservation.
+    /// Decides an ordinal's retention: R6.4 to R6.9, R6.27. `leaves` is the retention that a takeover in progress
+    /// applies to unwanted ordinals: R6.16, R6.19 to R6.21. `None` if there is no such reservation.
     pub(super) fn plan_ordinal(
         &self,
         id: &StatefulSetId,
@@ -72,8 +71,7 @@ impl Ledger {
         Some(OrdinalPlan { left, fate })
     }
 
-    /// Whether an ordinal would get another address than it has if it were wanted again, because the spec fixes that
-    /// for it: R6.27.
+    /// Whether the spec fixes another address for an ordinal than its current one: R6.27.
     fn is_fixed_otherwise(&self, id: &StatefulSetId, ordinal: u32, row: &ReservationRow) -> bool {
         let Some(spec) = row.spec.as_ref().filter(|spec| spec.rolled_out) else { return false };
         Family::ALL.into_iter().any(|family| {

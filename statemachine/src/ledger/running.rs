@@ -14,7 +14,7 @@ use crate::row::{BoundPod, RunningRow};
 use crate::{Name, rules};
 
 impl Ledger {
-    /// A Grant, which for a StatefulSet's Pod also records what that runs with: R25.8, R25.10, R25.11.
+    /// Handles a `Grant`, and records the addresses that a StatefulSet's Pod runs with: R25.8, R25.10, R25.11.
     pub(super) fn grant_running(&mut self, source: &Source, grant: &Grant) -> Result<Outcome, Rejection> {
         let counts = !grant.addresses.is_empty() && rules::avoids_conflicts(self.now.rules) && !self.beside_antrea();
         let (Owner::Pod(owner @ PodOwner { ordinal: Some(named), uid, .. }), true) = (&grant.owner, counts) else {
@@ -29,7 +29,7 @@ impl Ledger {
         let at = bound.unwrap_or_else(|| named.clone());
         let row = RunningRow { uid: uid.clone(), addresses: grant.addresses.clone() };
         let differs = self.tables().running().get(&at) != Some(&row);
-        // This comes first, because the bind frees the former addresses that the Pod does not seem to use.
+        // This comes first, because binding releases the superseded addresses that the Pod does not seem to use.
         if differs {
             self.put(at.clone(), row);
         }
@@ -68,7 +68,7 @@ impl Ledger {
         (is_named && !is_declined && !self.spaces().pool(pool)?.is_held(address)).then(|| pool.clone())
     }
 
-    /// What the Pod of this UID, bound to this ordinal, has reported.
+    /// Empty unless the report is from the Pod with this UID.
     pub(super) fn reported(&self, at: &Ordinal, uid: &Name) -> &[IpAddr] {
         let row = self.tables().running().get(at).filter(|row| row.uid == *uid);
         row.map(|row| row.addresses.as_slice()).unwrap_or_default()

@@ -75,7 +75,7 @@ impl Ledger {
         })
     }
 
-    /// Who keeps an owner from an address: its holder, or its former holder if it is closed (R4.24).
+    /// The address's holder, or its previous holder if it is closed to this owner (R4.24).
     pub(super) fn taken_by(&self, address: IpAddr, owner: &OwnerKey) -> Option<Holder> {
         if let Some(grant) = self.tables().grants().get(&address) {
             return Some(grant.holder);
@@ -103,7 +103,6 @@ impl Ledger {
         self.noted.extend(notes.into_iter().map(|note| (owner.clone(), address, note)));
     }
 
-    /// The pool among these that gives this address.
     pub(super) fn pool_giving<'a>(&self, pools: &'a [PoolId], address: IpAddr) -> Option<&'a PoolId> {
         pools.iter().find(|pool| self.is_live(pool, address))
     }

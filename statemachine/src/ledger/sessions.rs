@@ -26,7 +26,7 @@ fn check_bounds(put: &PutSessions) -> Result<(), Rejection> {
 }
 
 impl Ledger {
-    /// What makes a Node live.
+    /// The source of Node liveness.
     pub fn liveness(&self) -> Liveness {
         self.tables().liveness()
     }

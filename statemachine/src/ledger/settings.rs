@@ -62,7 +62,7 @@ impl Ledger {
             }
             self.emit(Event::Rules { from, to });
             self.now.rules = to;
-            // What is derived from the rules must follow before the next command, and not at the end of the entry.
+            // The indexes must see the new cluster version before the next command, not only at the end of the entry.
             self.put((), Clock { rules: to, ..self.tables().clock() });
         }
         Ok(Outcome::default())

@@ -12,20 +12,20 @@ use crate::kinds::{with_key, with_row};
 use crate::scheduler::Scheduler;
 use crate::{Key, Row, Tables};
 
-/// The rows and what is derived from them.
+/// The rows and their indexes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     tables: Tables,
     derived: Derived,
-    /// Rows as they were before each change of the command in progress, the oldest first.
+    /// The undo log of the current command, oldest first.
     journal: Vec<(Key, Option<Row>)>,
     /// The keys of rows changed by the entry in progress.
     touched: BTreeSet<Key>,
-    /// Those of them that had no row before the entry.
+    /// The touched keys that had no row before the entry.
     fresh: BTreeSet<Key>,
 }
 
-/// A point to which the command in progress can be taken back.
+/// A point to which the current command can be rolled back.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark(usize);
 
@@ -38,17 +38,16 @@ impl State {
         &self.derived
     }
 
-    /// The scheduler. It decides before the rows say so, and is notified of the rows all the same.
+    /// The scheduler. It decides before the rows change, and is still notified of them afterwards.
     pub(super) fn scheduler_mut(&mut self) -> &mut Scheduler {
         &mut self.derived.scheduler
     }
 
-    /// Notes about which waiters are worth trying. They decide nothing.
+    /// The retry hints, which never affect a result.
     pub(super) fn waiters_mut(&mut self) -> &mut Waiters {
         &mut self.derived.waiters
     }
 
-    /// Puts a row.
     pub(super) fn put<R: Derive>(&mut self, mut key: R::Key, row: R) {
         let old = self.set(&mut key, row);
         self.note(R::key(key), old.map(R::row));
@@ -61,18 +60,17 @@ impl State {
         Some(old)
     }
 
-    /// Puts a row as it was once, and does not note that. The error is its key, if the row is of another kind.
+    /// Writes a row without an undo record. The error is its key, if the row is of another kind.
     pub(super) fn restore(&mut self, mut key: Key, row: Row) -> Result<(), Key> {
         with_row!((&mut key, row), |k, r| drop(self.set(k, r)), return Err(key));
         Ok(())
     }
 
-    /// Where the command in progress stands.
     pub(super) fn mark(&self) -> Mark {
         Mark(self.journal.len())
     }
 
-    /// Takes back all that was changed since a mark, in the rows and in what is derived from them.
+    /// Rolls the rows and the indexes back to a savepoint.
     pub(super) fn take_back(&mut self, to: Mark) {
         while self.journal.len() > to.0 {
             let Some((key, old)) = self.journal.pop() else { return };
@@ -84,7 +82,7 @@ impl State {
         self.derived.waiters.take_back();
     }
 
-    /// Ends the command in progress. It cannot be taken back any more.
+    /// Ends the current command. It cannot be rolled back any more.
     pub(super) fn commit(&mut self) {
         for (key, old) in self.journal.drain(..) {
             if old.is_none() && !self.touched.contains(&key) {
@@ -100,7 +98,7 @@ impl State {
         std::mem::take(&mut self.touched)
     }
 
-    /// Those of them that had no row at the last call.
+    /// The keys of the rows created since the last call.
     pub(super) fn take_fresh(&mut self) -> BTreeSet<Key> {
         std::mem::take(&mut self.fresh)
     }

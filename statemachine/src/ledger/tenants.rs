@@ -6,7 +6,7 @@ use crate::barred::Barred;
 use crate::command::{Labels, Owner, Tenants};
 use crate::object::PoolId;
 
-/// The Namespace for which addresses are asked.
+/// The Namespace that requests addresses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tenant<'a> {
     pub(super) namespace: &'a Name,
@@ -14,7 +14,7 @@ pub(super) struct Tenant<'a> {
 }
 
 impl<'a> Tenant<'a> {
-    /// The Namespace of an owner. Named owners belong to none: R20.5.
+    /// Named owners have no Namespace: R20.5.
     pub(super) fn of(owner: &'a Owner) -> Option<Tenant<'a>> {
         match owner {
             Owner::Named { .. } => None,
@@ -24,7 +24,6 @@ impl<'a> Tenant<'a> {
 }
 
 impl Ledger {
-    /// Whether a pool's selector matches the labels of a Namespace.
     pub(super) fn selects(&self, pool: &PoolId, labels: &Labels) -> bool {
         self.tenants(pool).is_some_and(|tenants| tenants.namespaces.matches(labels))
     }
@@ -33,7 +32,7 @@ impl Ledger {
         self.tables().pools().get(pool).map(|row| &row.wanted.tenants)
     }
 
-    /// Why a pool is not open to a Namespace for so many addresses. `None` if it is: R20.2, R20.8.
+    /// Why a pool denies a Namespace `needed` addresses, if it does: R20.2, R20.8.
     pub(super) fn barred(&self, pool: &PoolId, tenant: Tenant<'_>, needed: u32) -> Option<Barred> {
         let tenants = self.tenants(pool)?;
         let (pool, namespace) = (pool.clone(), tenant.namespace.clone());
@@ -46,7 +45,7 @@ impl Ledger {
         is_over.then_some(Barred::OverQuota { pool, namespace, quota, held, needed })
     }
 
-    /// Those of these pools that are open to a Namespace for so many addresses, and why the others are not.
+    /// The pools that allow a Namespace `needed` addresses, and why the others do not.
     pub(super) fn open(&self, pools: &[PoolId], tenant: Tenant<'_>, needed: u32) -> (Vec<PoolId>, Vec<Barred>) {
         let (mut open, mut barred) = (Vec::new(), Vec::new());
         for pool in pools {

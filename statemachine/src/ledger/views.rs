@@ -13,13 +13,13 @@ use crate::{Family, Millis, Name, Range};
 pub struct Usage {
     /// Usable addresses in the effective ranges.
     pub total: u128,
-    /// Those that are held or closed.
+    /// Addresses that are held or closed.
     pub used: u128,
-    /// Those that are closed: nobody but their former holders gets them for now (R4.22).
+    /// Closed addresses, which only their previous holders may get for now (R4.22).
     pub closed: u128,
-    /// Those that are neither.
+    /// Addresses that are neither held nor closed.
     pub free: u128,
-    /// Free addresses that cool.
+    /// Free addresses in cool-down.
     pub cooling: u128,
     /// Free addresses that are the headroom of a reservation.
     pub headroom: u128,
@@ -38,7 +38,7 @@ pub struct Holding {
     pub address: IpAddr,
     /// Its pool.
     pub pool: PoolId,
-    /// Whether it is a former address of the ordinal: R5.1.
+    /// Whether the address is superseded: R5.1.
     pub former: bool,
 }
 
@@ -62,23 +62,23 @@ impl Ledger {
         })
     }
 
-    /// The pool that gives an address now.
+    /// The pool whose effective ranges contain the address.
     pub fn pool_with(&self, address: IpAddr) -> Option<&PoolId> {
         self.spaces().pool_with(address)
     }
 
-    /// When the last lost Pod that may run with an address has ended, as the Nodes are now (R19.6). It is 0 if that is so
-    /// already, and `None` if there is no such Pod.
+    /// The time at which the last lost Pod of an address counts as terminated, given the Nodes' current state (R19.6).
+    /// It is 0 if it already does, and `None` if there is no such Pod.
     pub fn lost_until(&self, address: IpAddr) -> Option<Millis> {
         self.derived().lost.end(address)
     }
 
-    /// What a reservation holds, by ordinal, and for each ordinal by address.
+    /// A reservation's addresses, sorted by ordinal and address.
     pub fn holdings(&self, id: &StatefulSetId) -> Vec<Holding> {
         self.holdings_from(id, 0, usize::MAX)
     }
 
-    /// What the ordinals from `first` on hold, and at most `most` of them.
+    /// The addresses of at most `most` ordinals from `first` on.
     pub fn holdings_from(&self, id: &StatefulSetId, first: u32, most: usize) -> Vec<Holding> {
         let Some(held) = self.holders().of(id) else { return Vec::new() };
         let mut holdings = Vec::new();
@@ -98,30 +98,30 @@ impl Ledger {
         Family::ALL.iter().filter_map(|family| self.spaces().headroom(id, *family)).collect()
     }
 
-    /// What a reservation needs, by family.
+    /// The addresses that a reservation lacks, by family.
     pub fn missing(&self, id: &StatefulSetId) -> Vec<Needed> {
         let spec = self.tables().reservations().get(id).and_then(|row| row.spec.as_ref());
         spec.map(|spec| self.needed(id, spec)).unwrap_or_default()
     }
 
-    /// How much room each of these pools has now, for `needed` addresses.
+    /// The free space of each of these pools, for a request of `needed` addresses.
     pub fn room(&self, pools: &[PoolId], needed: u32) -> Vec<PoolRoom> {
         self.rooms(pools, needed)
     }
 
-    /// Where an Egress address is, and why not on other Nodes: R11.4. `None` if no Egress holds it.
+    /// Where an egress IP is, and why not on other Nodes: R11.4. `None` if no Egress holds it.
     pub fn explain_address(&self, address: IpAddr) -> Option<Explanation> {
         self.scheduler().explain(address)
     }
 
-    /// The Egress addresses that a Node hosts, ascending.
+    /// The egress IPs that a Node hosts, ascending.
     pub fn carried(&self, node: &Name) -> Vec<IpAddr> {
         let mut carried = self.scheduler().addresses_on(node);
         carried.sort_unstable();
         carried
     }
 
-    /// How many Egress addresses a Node hosts, and its capacity. `None` if the Node is not declared.
+    /// How many egress IPs a Node hosts, and its capacity. `None` if the Node is not declared.
     pub fn load(&self, node: &Name) -> Option<(u32, u32)> {
         self.scheduler().capacity(node).map(|capacity| (self.scheduler().load(node), capacity))
     }

@@ -7,7 +7,7 @@ use crate::Revision;
 use crate::waiting::Waiting;
 
 impl Ledger {
-    /// Lets the first waiter go on that can: R8.1, R8.5, R8.7. Returns whether there was one.
+    /// Retries the first waiter that can proceed: R8.1, R8.5, R8.7. Returns whether there was one.
     pub(super) fn wake_one(&mut self) -> bool {
         let mut together = Together::new();
         if self.waiters().pools_are_due() {
@@ -39,7 +39,7 @@ impl Ledger {
         }
     }
 
-    /// Lets a reservation or an item go on if it can: R8.2. Returns whether it did.
+    /// Retries a reservation or an Egress item: R8.2. Returns whether it proceeded.
     fn go_on(&mut self, since: Revision) -> bool {
         let Some(who) = self.waiters().get(since).cloned() else { return false };
         if self.must_wait(since, &who) {
@@ -55,8 +55,8 @@ impl Ledger {
                 self.serve_item(&egress, position, None);
             }
         }
-        // Every waiter that goes on spends some of the budget, and that is what ends an entry. If one did not, it is
-        // left alone until it is looked at for another reason.
+        // Every waiter that proceeds uses budget, which guarantees that the entry ends. One that used none is parked
+        // until something else requeues it.
         let changed = self.now.spent > spent;
         debug_assert!(changed, "a waiter that can go on changes something");
         if !changed {
@@ -65,8 +65,7 @@ impl Ledger {
         changed
     }
 
-    /// Whether a waiter can do nothing but wait. That is noted, so that it is not looked at again before something
-    /// changes.
+    /// Returns whether a waiter is blocked. If so, it is not checked again until something changes.
     fn must_wait(&mut self, since: Revision, who: &Waiter) -> bool {
         if self.is_to_be_told(who) {
             return false;
@@ -83,8 +82,8 @@ impl Ledger {
         unmet.is_some()
     }
 
-    /// Looks at a waiter that may have begun to wait just now. That costs no budget of its own, so it is done while
-    /// budget is spent on what made it wait, and not for all such waiters at the end of an entry.
+    /// Checks a waiter that may have just become pending. The check costs no budget, so it is done along with the
+    /// budgeted work that caused the wait, and not for all such waiters at the end of an entry.
     pub(super) fn look_at_waiter(&mut self, since: Revision) {
         if let Some(who) = self.waiters().get(since).cloned() {
             self.must_wait(since, &who);
@@ -111,7 +110,6 @@ impl Ledger {
         condition.holds(self.spaces(), &self.derived().shares)
     }
 
-    /// What must hold before a waiter can be met.
     fn conditions(&self, who: &Waiter) -> Vec<Condition> {
         match who {
             Waiter::Pool(_) => vec![Condition::Never],
@@ -150,7 +148,7 @@ impl Ledger {
         unmet
     }
 
-    /// Waiters whose noted conditions are no longer what they would be found to be.
+    /// The waiters whose cached conditions are out of date.
     pub(super) fn stale_conditions(&self) -> Vec<String> {
         let stale = |(since, who): &(Revision, &Waiter)| {
             let noted = self.waiters().conditions(*since);

@@ -18,7 +18,7 @@ use crate::{Action, Range, Withheld};
 const NOTED_MAX: usize = 16;
 
 impl Ledger {
-    /// Why no new holder gets an address of a pool: R25.1. Somebody may hold it all the same.
+    /// Why an address is withheld from new holders: R25.1. It may still have a current holder.
     pub fn withheld(&self, address: IpAddr) -> Option<Withheld> {
         self.derived().find_withheld(self.tables(), self.spaces().pool_with(address)?, address)
     }
@@ -35,7 +35,7 @@ impl Ledger {
         is_refused.then(|| self.withheld(address))?
     }
 
-    /// The lowest withheld addresses that are held, of those that a command is about: R25.5.
+    /// The lowest addresses that a command concerns and that are both held and withheld: R25.5.
     pub fn held_though_withheld(&self, action: &Action) -> Vec<(IpAddr, Holder, Withheld)> {
         let tables = self.tables();
         let addresses: BTreeSet<IpAddr> = match action {

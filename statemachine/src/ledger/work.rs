@@ -19,23 +19,23 @@ use crate::object::{PoolId, StatefulSetId};
 use crate::row::{OrdinalRow, Pending, ReservationRow, Retained};
 use crate::waiting::Waiting;
 
-/// Looking at so many ordinals, or planning so many replicas, costs as much as one change: R18.3.
+/// Reconciling this many ordinals, or planning this many replicas, costs as much as one change: R18.3.
 const LOOKS_PER_CHANGE: u64 = 64;
 
 impl Ledger {
-    /// Begins work that grants what the reservation needs and frees what nothing keeps: R18.12. `left` is the rule of a
-    /// previous StatefulSet, by which a takeover leaves what is not wanted (R6.16). `false` if the budget was spent
-    /// already, so that nothing was done: R18.7.
+    /// Starts to grant the missing addresses and release the unneeded ones: R18.12. `left` is the retention for a
+    /// previous StatefulSet's unwanted ordinals (R6.16). Returns `false` if no budget was left, so that nothing was
+    /// done: R18.7.
     pub(super) fn begin_with_planning(&mut self, id: &StatefulSetId, left: Option<Retention>) -> bool {
         self.begin_work(id, true, left)
     }
 
-    /// Begins work that only frees: R18.13.
+    /// R18.13
     pub(super) fn begin_without_planning(&mut self, id: &StatefulSetId) {
         self.begin_work(id, false, None);
     }
 
-    /// Work that is left from before goes on together with the new one: R18.15.
+    /// Merges unfinished work with the new work: R18.15.
     fn begin_work(&mut self, id: &StatefulSetId, plan: bool, left: Option<Retention>) -> bool {
         let Some(row) = self.tables().reservations().get(id) else { return false };
         let pending = match row.pending {
@@ -45,7 +45,6 @@ impl Ledger {
         self.work(id, pending)
     }
 
-    /// Continues what an earlier entry left.
     pub(super) fn continue_work(&mut self, id: &StatefulSetId) {
         if let Some(pending) = self.tables().reservations().get(id).and_then(|row| row.pending) {
             self.work(id, pending);
@@ -93,7 +92,7 @@ impl Ledger {
         }
     }
 
-    /// Does what a plan says, as far as the budget goes, but at least one step: R18.17. `false` if some of it is left.
+    /// Applies as much of a plan as the budget allows, but at least one step: R18.17. Returns whether it finished.
     fn execute(&mut self, id: &StatefulSetId, plan: Plan) -> bool {
         for (nth, (ordinal, address)) in plan.restored.into_iter().enumerate() {
             if nth > 0 && !self.has_budget() {
@@ -118,7 +117,7 @@ impl Ledger {
         now == plan.needs
     }
 
-    /// How many of these grants the entry still makes: up to the one that spends the last of its budget.
+    /// Counts up to the grant that uses the last of the entry's budget.
     fn affordable(&self, id: &StatefulSetId, given: &[(u32, PoolId, IpAddr)]) -> usize {
         let budget = self.budget();
         let held = self.holders().of(id);
@@ -131,8 +130,8 @@ impl Ledger {
         spent.take_while(|before| *before < budget).count()
     }
 
-    /// Looks at the ordinals from `pending.next` on, in order and as far as the budget goes: R6.3, R18.22. Returns what
-    /// is left of the work.
+    /// Reconciles the ordinals from `pending.next` on, in order and within the budget: R6.3, R18.22. Returns the
+    /// remaining work.
     fn look_at_ordinals(&mut self, id: &StatefulSetId, pending: &Pending) -> Option<Pending> {
         let most = usize::try_from(self.budget_left().saturating_mul(LOOKS_PER_CHANGE)).unwrap_or(usize::MAX);
         let mut looked_at = 0;
@@ -148,8 +147,8 @@ impl Ledger {
         None
     }
 
-    /// Does what [`Ledger::plan_ordinal`] says. The mark that an ordinal is left must not change the row's stamp:
-    /// `used_by_pod` compares that with the revisions of grants to find the address that a Pod started with.
+    /// Applies [`Ledger::plan_ordinal`]. Setting `left` must not change the row's stamp: `address_used_by_pod` compares
+    /// it with the revisions of grants to find the address that a Pod started with.
     fn look_at_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, leaves: Option<Retention>) {
         let Some(plan) = self.plan_ordinal(id, ordinal, leaves) else { return };
         let key = (id.clone(), ordinal);
@@ -163,19 +162,18 @@ impl Ledger {
         }
     }
 
-    /// Makes the current address of an ordinal a former one: R5.12, R5.25.
+    /// R5.12, R5.25
     pub(super) fn supersede(&mut self, id: &StatefulSetId, ordinal: u32, family: Family) {
         if let Some(address) = self.current(id, ordinal, family) {
             self.transfer(address, Holder::Ordinal { id: id.clone(), ordinal, former: true });
         }
     }
 
-    /// The current address of an ordinal.
     pub(super) fn current(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Option<IpAddr> {
         self.holders().of(id)?.current(family).get(ordinal)
     }
 
-    /// What follows for an ordinal whose Pod was bound or unbound: R7.4, R18.6.
+    /// Reconciles an ordinal whose Pod was bound or unbound: R7.4, R18.6.
     pub(super) fn work_on_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
         self.free_former(id);
         let pending = self.tables().reservations().get(id).and_then(|row| row.pending);
@@ -195,7 +193,6 @@ impl Ledger {
         ordinals.into_iter().take(most).collect()
     }
 
-    /// Whether any ordinal has an address or a row.
     pub(super) fn has_ordinals(&self, id: &StatefulSetId) -> bool {
         !self.some_ordinals(id, 0, 1).is_empty()
     }
@@ -208,7 +205,7 @@ impl Ledger {
         }
     }
 
-    /// Frees the former addresses of each family and pool of which no Pod uses any: R6.1, R6.2.
+    /// Releases the superseded addresses of each family and pool in which no Pod uses any: R6.1, R6.2.
     fn free_former(&mut self, id: &StatefulSetId) {
         let Some(row) = self.tables().reservations().get(id) else { return };
         let rolls_out = row.spec.as_ref().is_some_and(|spec| !spec.rolled_out && !spec.pools.is_empty());

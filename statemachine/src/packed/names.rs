@@ -43,7 +43,6 @@ impl Names {
         number
     }
 
-    /// Ends one use of a number.
     pub(super) fn release(&mut self, number: usize) {
         let (name, uses) = &mut self.slots[number];
         *uses -= 1;

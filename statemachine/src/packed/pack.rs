@@ -29,7 +29,6 @@ impl<'a> Packer<'a> {
         Packer { bytes, names, interns: false }
     }
 
-    /// Appends a value.
     pub(crate) fn plain<T: Pack>(&mut self, value: &T) {
         value.pack(self);
     }
@@ -88,7 +87,7 @@ macro_rules! pack_struct {
 }
 pub(super) use pack_struct;
 
-/// The same for an enum. Each variant gets a number.
+/// Implements [`Pack`] for an enum. Each variant gets a number.
 macro_rules! pack_enum {
     ($name:ident { $(
         $tag:literal => $variant:ident $( ( $( $item:ident: $item_how:ident ),* ) )? $( { $( $field:ident: $how:ident ),* } )?,

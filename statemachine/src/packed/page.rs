@@ -56,7 +56,7 @@ impl Page {
         behind
     }
 
-    /// Copies are made, because an allocator may leave a block as it is that is asked to shrink.
+    /// Copies the page, because an allocator may ignore a request to shrink a block.
     fn shrink(&mut self) {
         *self = self.clone();
     }

@@ -39,7 +39,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn it_answers_as_a_btree_map_and_keeps_only_the_names_in_use(
+    fn a_packed_map_behaves_like_a_btree_map_and_frees_unused_names(
         steps in prop::collection::vec((any_change(), any_key(), (any_bound(), any_bound())), 1..24),
     ) {
         let (mut packed, mut plain) = (PackedMap::<Key, Value>::default(), BTreeMap::new());
@@ -68,7 +68,7 @@ proptest! {
 }
 
 #[test]
-fn pages_are_at_least_half_full_in_whatever_order_keys_come() {
+fn pages_are_at_least_half_full_for_any_insertion_order() {
     let count = 20 * ENTRIES_MAX;
     let orders: [fn(usize) -> usize; 4] = [
         |nth| nth,

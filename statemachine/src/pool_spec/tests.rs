@@ -117,7 +117,7 @@ fn usable_addresses() {
 
 /// R17.3 to R17.6
 #[test]
-fn usable_addresses_beside_antrea() {
+fn usable_addresses_in_antrea_mode() {
     let table: &[(PoolKind, &str, &[&str], &[&str])] = &[
         // The documented cases are the same.
         (IpPool, "10.2.2.1/24", &["10.2.2.100-10.2.2.120"], &["10.2.2.100-10.2.2.120"]),

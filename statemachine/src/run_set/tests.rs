@@ -111,7 +111,7 @@ proptest! {
 }
 
 #[test]
-fn many_runs_are_deep_and_all_go_again() {
+fn the_tree_grows_with_many_runs_and_shrinks_to_empty() {
     let mut set = RunSet::new();
     set.insert(0, 9_999);
     // Every other number, in an order that jumps about.
@@ -153,7 +153,7 @@ fn all_numbers_and_the_ends() {
 }
 
 #[test]
-fn nothing_is_nothing() {
+fn empty_sets_and_ranges_contain_nothing() {
     let mut set = RunSet::new();
     set.insert(5, 4);
     assert!(set.is_empty());

@@ -1,16 +1,16 @@
-//! The scheduler's records of an Egress IP, its pool and its Egress.
+//! The scheduler's records of an egress IP, its pool and its Egress.
 
 use std::net::IpAddr;
 
 use crate::Name;
 use crate::row::CreationKey;
 
-/// What is declared of an Egress address.
+/// The scheduler's input for an egress IP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressInput {
     /// Its Egress. Addresses of one Egress are siblings, and go to different Nodes where that is possible.
     pub egress: Name,
-    /// Its place among all addresses: the Egress's creation key, and its position in the Egress from 0.
+    /// Its sort key: the Egress's creation key, and its position in the Egress from 0.
     pub order: (CreationKey, u32),
     /// Its pool.
     pub pool: Name,

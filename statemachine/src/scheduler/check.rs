@@ -6,9 +6,9 @@ use super::Scheduler;
 use crate::settings::Policy;
 
 impl Scheduler {
-    /// What is wrong inside, if anything is. It looks at everything, so it is for tests and operators, and not for
-    /// every entry. Right after a placement pass it also checks that every placement is possible, and that no address
-    /// without a Node could have one.
+    /// Returns all inconsistencies. It scans everything, so it is for tests and operators, not for every entry. Right
+    /// after a placement pass it also checks that every placement is valid, and that no unassigned address could have a
+    /// Node.
     pub fn check(&self) -> Vec<String> {
         let mut wrong = self.check_links();
         for (id, ring) in self.rings.iter() {

@@ -28,7 +28,7 @@ pub(super) struct Circle {
     buckets: Vec<Bucket>,
     /// Buckets with an open point.
     open: Bitmap,
-    /// A hash without so many of its low bits is the index of its bucket.
+    /// A hash without this many of its low bits is the index of its bucket.
     shift: u32,
     points: usize,
 }
@@ -57,21 +57,21 @@ impl Point {
     }
 }
 
-/// Whose a point is after [`Circle::insert`].
+/// The ownership of a point after [`Circle::insert`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Insertion {
-    /// It is the new member's. Before that it was the other one's, if there was another.
+    /// The new member owns it. `before` is its previous owner, if it had one.
     Owned { before: Option<u32> },
-    /// It is another member's, which has the smaller name.
+    /// Another member with a smaller name owns it.
     Shared,
 }
 
-/// Whose a point is after [`Circle::remove`].
+/// The ownership of a point after [`Circle::remove`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Removal {
-    /// It was the removed member's. Now it is the heir's, if there is one.
+    /// The removed member owned it. `next_owner` takes it over, if there is one.
     Owned { heir: Option<u32> },
-    /// It is another member's, as before.
+    /// Another member still owns it.
     Shared,
 }
 
@@ -116,7 +116,7 @@ impl Circle {
         Insertion::Owned { before }
     }
 
-    /// Takes a point away. The heir's point is closed.
+    /// Removes a point. The next owner's point is closed.
     pub fn remove(&mut self, hash: u32, member: u32) -> Removal {
         self.points -= 1;
         let index = self.bucket(hash);
@@ -225,7 +225,6 @@ impl Circle {
         self.buckets.iter().flat_map(|bucket| &bucket.points).map(|p| (p.hash, p.member(), p.is_open()))
     }
 
-    /// How many buckets are wrong about their points.
     pub fn wrong_buckets(&self) -> usize {
         let wrong = |(index, bucket): &(usize, &Bucket)| {
             let open = bucket.points.iter().filter(|point| point.is_open()).count();
@@ -242,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_antrea() {
+    fn hashes_match_antrea() {
         for (text, value) in [
             ("1.1.1.1", 218_290_772),
             ("1.1.1.11", 4_023_875_712),
@@ -257,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_point_passes_to_its_heir_and_back() {
+    fn a_shared_point_passes_to_the_next_owner_and_back() {
         let mut circle = Circle::new();
         let precedes = |member: u32| move |other: u32| member < other;
         assert_eq!(circle.insert(7, 2, precedes(2)), Insertion::Owned { before: None });

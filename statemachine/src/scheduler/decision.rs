@@ -5,16 +5,16 @@ use std::net::IpAddr;
 use crate::Name;
 use crate::change::MoveReason;
 
-/// An address that has another Node than before, or none.
+/// A change of an egress IP's Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// The address.
     pub ip: IpAddr,
     /// Its Egress.
     pub egress: Name,
-    /// Where it was.
+    /// The previous Node.
     pub from: Option<Name>,
-    /// Where it is.
+    /// The new Node.
     pub to: Option<Name>,
     /// Why it left, or `Homeless` if it had no Node.
     pub why: MoveReason,

@@ -1,4 +1,4 @@
-//! Scheduler inputs: updates to Nodes, pools, Egress IPs and settings.
+//! Scheduler inputs: updates to Nodes, pools, egress IPs and settings.
 //!
 //! No update moves an IP, although a removed IP leaves its Node. Updates only mark the affected placements, and
 //! [`Scheduler::place`] or [`Scheduler::recompute`] acts on them.
@@ -62,7 +62,7 @@ impl Scheduler {
         }
     }
 
-    /// Placements no longer stay on Nodes of this ring that are not ready.
+    /// Marks the ring's unready Nodes, because placements no longer stay on them.
     fn look_at_unready(&mut self, ring: u32) {
         let unready = |node: &Node| node.unready_in.contains(&ring) && !node.on.is_empty();
         self.dirty.extend(self.nodes.iter().filter(|(_, node)| unready(node)).map(|(id, _)| id));
@@ -77,7 +77,7 @@ impl Scheduler {
         }
     }
 
-    /// The Node is gone.
+    /// Removes a Node.
     pub fn remove_node(&mut self, name: &str) {
         let Some(&id) = self.node_ids.get(name) else { return };
         self.set_input(id, None);
@@ -114,7 +114,7 @@ impl Scheduler {
         self.move_pool(pool, Some(ring));
     }
 
-    /// The pool is gone.
+    /// Removes a pool.
     pub fn remove_pool(&mut self, name: &str) {
         let Some(&pool) = self.pool_ids.get(name) else { return };
         self.move_pool(pool, None);
@@ -268,7 +268,6 @@ impl Scheduler {
         }
     }
 
-    /// Gives a pool another ring, or none.
     fn move_pool(&mut self, id: u32, ring: Option<u32>) {
         self.stale = true;
         let former = std::mem::replace(&mut self.pools[id].ring, ring);
@@ -338,7 +337,6 @@ impl Scheduler {
         id
     }
 
-    /// Forgets a Node that is gone, once no address is on it.
     pub(super) fn forget_if_gone(&mut self, id: u32) {
         let node = &self.nodes[id];
         if node.input.is_none() && node.on.is_empty() {
@@ -348,7 +346,6 @@ impl Scheduler {
         }
     }
 
-    /// Forgets a pool that is gone, once it has no address.
     fn forget_if_unused(&mut self, id: u32) {
         let pool = &self.pools[id];
         if pool.ring.is_none() && pool.addresses.is_empty() {

@@ -1,4 +1,4 @@
-//! Explains why an Egress IP is unassigned (R11.4).
+//! Explains why an egress IP is unassigned (R11.4).
 
 use std::net::IpAddr;
 

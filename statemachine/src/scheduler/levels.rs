@@ -1,4 +1,4 @@
-//! The Nodes of a hash ring, grouped by the number of Egress IPs that they host.
+//! The Nodes of a hash ring, grouped by the number of egress IPs that they host.
 
 /// Members have room, so each hosts fewer addresses than the largest capacity, which is 255.
 const LEVELS: usize = 256;
@@ -21,7 +21,7 @@ impl Levels {
         self.len == 0
     }
 
-    /// How many members there are at all levels.
+    /// The total number of members.
     pub fn len(&self) -> usize {
         self.len
     }

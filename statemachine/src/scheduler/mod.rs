@@ -1,6 +1,6 @@
-//! The Egress IP scheduler, which assigns Egress IPs to Nodes (`spec/11-placement.md`, `spec/12-operators.md`).
+//! The egress IP scheduler, which assigns egress IPs to Nodes (`spec/11-placement.md`, `spec/12-operators.md`).
 //!
-//! [`Scheduler`] is an in-memory index derived from the rows: Nodes, the node selectors of pools, and Egress IPs. It
+//! [`Scheduler`] is an in-memory index derived from the rows: Nodes, the node selectors of pools, and egress IPs. It
 //! returns its placements as [`Decision`]s, and must never know about rows or revisions. Decisions depend on the
 //! declared objects and the current placements, never on the order of updates, so a scheduler rebuilt from the rows
 //! decides exactly like the one that it replaces.
@@ -49,7 +49,7 @@ use crate::settings::{Policy, Settings};
 /// Only for look-ups. Its order is never visible, and its hasher has no random key.
 type Lookup<K> = HashMap<K, u32, BuildHasherDefault<DefaultHasher>>;
 
-/// Places Egress addresses on Nodes. Inside, names are turned into small ids.
+/// Places egress IPs on Nodes. Inside, names are turned into small ids.
 #[derive(Clone, Debug)]
 pub struct Scheduler {
     policy: Policy,
@@ -76,7 +76,7 @@ pub struct Scheduler {
     unpooled: BTreeMap<Order, u32>,
     /// Nodes on which a placement may have become impossible since the last placement pass.
     dirty: BTreeSet<u32>,
-    /// Rings that may have both room and addresses without a Node.
+    /// Rings that may have both spare capacity and unassigned addresses.
     awake: BTreeSet<u32>,
     /// Whether anything changed since the last recomputation.
     stale: bool,
@@ -129,7 +129,7 @@ impl Scheduler {
         Some((self.nodes[address.node?].name.clone(), address.pinned))
     }
 
-    /// What was declared of an address, without its placement.
+    /// The declared input of an address, without its placement.
     pub fn declared(&self, ip: IpAddr) -> Option<AddressInput> {
         let address = &self.addresses[*self.address_ids.get(&ip)?];
         Some(AddressInput {
@@ -219,11 +219,11 @@ impl Scheduler {
         lists.find_map(|zones| self.choose_outside(address, &zones, self.policy))
     }
 
-    /// The Node that a policy chooses of those outside of these zones.
+    /// Prefers Nodes without a sibling.
     fn choose_outside(&self, address: u32, zones: &[Option<&Name>], policy: Policy) -> Option<u32> {
         let ring = &self.rings[self.ring_of(address)?];
         let is_outside = |node: u32| !self.is_in(node, zones);
-        // To ask each Node is much shorter than a walk along the ring that finds none.
+        // Checking each Node is much cheaper than a walk along the ring that finds none.
         if !zones.is_empty() && !ring.with_room().any(is_outside) {
             return None;
         }
@@ -287,7 +287,6 @@ impl Scheduler {
         Some(node)
     }
 
-    /// Updates a Node's load and capacity in its rings.
     fn load_changed(&mut self, node: u32) {
         let node = &self.nodes[node];
         let load = node.load();

@@ -9,10 +9,10 @@ use crate::command::Selector;
 use crate::outcome::Ineligible;
 use crate::session::Life;
 
-/// A Node cannot realise more Egress addresses than so many.
+/// The maximum number of egress IPs that a Node can host.
 pub(super) const LARGEST_CAPACITY: u32 = 255;
 
-/// What is declared of a Node, and whether an operator drained it.
+/// The scheduler's input for a Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeInput {
     /// Labels.
@@ -27,7 +27,7 @@ pub struct NodeInput {
     pub capacity: Option<u32>,
 }
 
-/// A Node, its addresses, and its seats in the rings.
+/// A Node, its addresses, and its ring memberships.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub name: Name,
@@ -43,7 +43,7 @@ pub(super) struct Node {
     pub unready_in: Vec<u32>,
 }
 
-/// What decides which Nodes are in a ring. Pools with equal keys share one.
+/// The criteria for membership in a ring. Pools with equal keys share one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RingKey {
     pub selector: Selector,
@@ -52,7 +52,6 @@ pub(super) struct RingKey {
     pub pool: Option<Name>,
 }
 
-/// A Node's place in a ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seat {
     pub ring: u32,
@@ -70,7 +69,6 @@ impl Node {
         self.input.as_ref().map(|input| input.life)
     }
 
-    /// How many addresses it hosts.
     pub fn load(&self) -> u32 {
         u32::try_from(self.on.len()).expect("addresses have u32 ids")
     }
@@ -80,13 +78,12 @@ impl Node {
         self.input.as_ref().map_or(0, |input| input.capacity.unwrap_or(default))
     }
 
-    /// Whether it is in this ring.
     pub fn sits_in(&self, ring: u32) -> bool {
         self.seats.iter().any(|seat| seat.ring == ring)
     }
 
-    /// The first test that it fails for a pool with this selector, capacity left aside: R11.1. An unknown pool has no
-    /// selector, and matches no Node. `pool` is its name, which may be omitted if no Node is excluded from it.
+    /// The first eligibility test, except capacity, that it fails for a pool with this selector: R11.1. An unknown pool
+    /// has no selector, and matches no Node. `pool` may be omitted if no Node is excluded from it.
     pub fn fails(&self, selector: Option<&Selector>, pool: Option<&Name>) -> Option<Ineligible> {
         match self.life() {
             Some(Life::Live) => self.fails_if_live(selector, pool),
@@ -109,12 +106,11 @@ impl Node {
         pool.is_some_and(|pool| input.excluded.contains(pool)).then_some(Ineligible::Excluded)
     }
 
-    /// Whether it belongs in the ring with this key.
     pub fn fits(&self, key: &RingKey) -> bool {
         self.fails(Some(&key.selector), key.pool.as_ref()).is_none()
     }
 
-    /// Whether it fails only because it is not ready, for the pools of this ring and capacity left aside.
+    /// Whether only its readiness keeps it out of this ring.
     pub fn is_unready_for(&self, key: &RingKey) -> bool {
         self.life() == Some(Life::NotReady) && self.fails_if_live(Some(&key.selector), key.pool.as_ref()).is_none()
     }

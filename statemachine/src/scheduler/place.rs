@@ -1,4 +1,4 @@
-//! The placement pass of the `sticky` and `spread` policies. It evicts Egress IPs from ineligible Nodes, and assigns
+//! The placement pass of the `sticky` and `spread` policies. It evicts egress IPs from ineligible Nodes, and assigns
 //! those that have no Node.
 
 use std::cmp::Reverse;
@@ -48,7 +48,7 @@ impl Scheduler {
         }
     }
 
-    /// Why an address can no longer be on this Node, capacity left aside: R11.10, R11.24, R11.37.
+    /// Why an address must leave this Node, ignoring capacity: R11.10, R11.24, R11.37.
     pub(super) fn impossible(&self, address: u32, node: u32) -> Option<MoveReason> {
         let (node, pool) = (&self.nodes[node], self.pool_of(address));
         let Some(ring_id) = self.ring_of(address) else { return node.refuses(&Selector::default(), pool, false) };
@@ -86,7 +86,7 @@ impl Scheduler {
         left
     }
 
-    /// The addresses that cannot stay on a Node, capacity left aside, in order.
+    /// The addresses that must leave a Node, in order, ignoring capacity.
     fn impossible_on(&self, node: u32) -> Vec<(u32, MoveReason)> {
         let on = self.nodes[node].on.iter();
         let mut ended: Vec<(u32, MoveReason)> =
@@ -125,8 +125,8 @@ impl Scheduler {
         on.into_iter().map(|address| (address, MoveReason::OverCapacity)).collect()
     }
 
-    /// Places what can be placed, in order. Going through the addresses once is enough. To place one takes room and
-    /// never gives any, so an address without an eligible Node has none later either.
+    /// Assigns unassigned addresses in order. One sweep is enough: a placement only uses capacity, so an address
+    /// without an eligible Node has none later either.
     fn place_homeless(&mut self, most: usize) -> Vec<u32> {
         let mut placed = Vec::new();
         let mut next: BTreeMap<Order, u32> = BTreeMap::new();

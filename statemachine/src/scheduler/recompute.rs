@@ -5,7 +5,7 @@ use super::decision::Decision;
 use crate::change::MoveReason;
 use crate::settings::Policy;
 
-/// Where each address was, in order.
+/// The previous Node of each address, in order.
 type Before = Vec<(u32, Option<u32>)>;
 
 impl Scheduler {
@@ -41,7 +41,6 @@ impl Scheduler {
         decisions
     }
 
-    /// Leaves an address where it was.
     fn take_back(&mut self, address: u32, from: Option<u32>) {
         match (self.detach(address), from) {
             (Some(_), Some(node)) => self.attach(address, node),

@@ -144,7 +144,6 @@ impl Ring {
         Some(self.members[seat].node)
     }
 
-    /// The lowest load of a Node with room.
     pub fn lowest(&self) -> Option<u32> {
         self.levels.used().next()
     }
@@ -166,14 +165,14 @@ impl Ring {
         self.circle.first(key, wanted)
     }
 
-    /// How far behind the key a member's first own point lies.
+    /// The distance along the ring from the key to a member's first own point.
     fn distance(&self, seat: u32, key: u32, points: &[u32]) -> u32 {
         let (before, behind) = points.split_at(points.partition_point(|point| *point < key));
         let own = behind.iter().chain(before).find(|point| self.circle.owns(**point, seat));
         own.expect("a member in a level has a point of its own").wrapping_sub(key)
     }
 
-    /// What is wrong with the ring, if anything is.
+    /// Returns the ring's inconsistencies.
     pub fn check(&self, nodes: &Slab<Node>, capacity: impl Fn(&Node) -> u32) -> Vec<String> {
         let mut wrong = Vec::new();
         let mut expected: BTreeMap<u32, BTreeMap<&str, u32>> = BTreeMap::new();
@@ -219,7 +218,7 @@ mod tests {
 
     /// Asking each Node of a level and walking the circle must find the same one, also behind the wrap.
     #[test]
-    fn both_ways_to_the_first_of_a_level_agree() {
+    fn scanning_a_level_and_walking_the_ring_find_the_same_node() {
         let mut nodes = Slab::new();
         let mut ring = Ring::new(RingKey::default());
         for i in 0..200 {

@@ -14,7 +14,7 @@ pub fn zone(labels: &Labels) -> Option<&Name> {
 }
 
 impl Scheduler {
-    /// Says whether an Egress is zonal: R11.44. That moves nothing.
+    /// Sets whether an Egress is zonal: R11.44. This moves nothing.
     pub fn set_zonal(&mut self, egress: &Name, is_zonal: bool) {
         if is_zonal {
             self.zonal.insert(egress.clone());
@@ -23,7 +23,7 @@ impl Scheduler {
         }
     }
 
-    /// Says whether zonal Egresses prefer a free zone to a Node without a zone. That moves nothing.
+    /// Sets whether zonal Egresses prefer a free zone to a Node without a zone. This moves nothing.
     pub fn set_prefers_zoned_nodes(&mut self, prefers: bool) {
         self.prefers_zoned_nodes = prefers;
     }

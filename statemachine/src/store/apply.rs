@@ -9,8 +9,8 @@ use super::{Store, index};
 use crate::{Applied, Entry, Ledger};
 
 impl Store {
-    /// Applies an entry to the ledger and writes what it changed, with the caller's position, as one whole.
-    /// That survives the process after [`Store::flush`]. After an error the store takes no more writes.
+    /// Applies an entry to the ledger, and atomically writes its changes with the caller's position. They survive a
+    /// process crash after [`Store::flush`]. After an error the store rejects further writes.
     pub fn apply(&self, entry: &Entry, position: &[u8]) -> Result<Applied, StoreError> {
         self.apply_with(position, |ledger| ledger.apply(entry))
     }

@@ -13,7 +13,7 @@ use super::meta::Meta;
 use super::view::View;
 use crate::codec::{self, CodecError, Kind};
 
-/// A batch in the making. While anyone reads the whole store, it also keeps the values that it will overwrite.
+/// A batch being built. During a full scan, it also keeps the values that it will overwrite.
 pub(super) struct StagedBatch<'a> {
     pub(super) disk: &'a Disk,
     batch: Writes,
@@ -69,7 +69,6 @@ impl<'a> StagedBatch<'a> {
         }
     }
 
-    /// Removes a value, if there is one.
     pub(super) fn remove(&mut self, key: &[u8]) -> Result<(), StoreError> {
         match self.disk.value(key)? {
             Some(old) => self.put(key, None, Some(old)),

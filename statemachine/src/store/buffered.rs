@@ -72,7 +72,7 @@ impl BufferedTree {
         stored.try_fold(None, |found, item| item.map(|item| if is_wanted(&item.0) { Some(item) } else { found }))
     }
 
-    /// Makes writes that a crash leaves whole or not at all, and never without the earlier ones.
+    /// Writes atomically, and in order with earlier writes, even across a crash.
     pub(crate) fn write(&self, writes: Writes) -> Result<(), StoreError> {
         let mut pending = self.pending.lock();
         for (key, value) in writes {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_pending_is_bounded() {
+    fn pending_writes_are_bounded() {
         let db = sled::Config::new().temporary(true).open().unwrap();
         let tree = BufferedTree::new(Tree::clone(&db));
         let value = "x".repeat(1 << 10);

@@ -56,7 +56,7 @@ impl Store {
     }
 }
 
-/// Adds up what a check reads.
+/// The running totals of an integrity check.
 struct Tally {
     meta: Meta,
     rows: Vec<(crate::Key, crate::Row)>,

@@ -19,7 +19,7 @@ use super::records::{Record, put_record, record_bytes, take_records};
 /// The most bytes of a chunk with several records, before it is compressed. Each change of a record writes its chunk
 /// again, and sled may keep 16,384 pages beyond the size of its cache (`Lru::accessed`).
 const CHUNK_BYTES: usize = 2 * 1024;
-/// Snappy makes no byte stand for more than so many. A chunk that says otherwise is damaged.
+/// Snappy's maximum expansion factor. A chunk that claims more is corrupt.
 const EXPANSION_MAX: usize = 22;
 
 /// The second byte of a chunk's key, if the rest of its bound follows.
@@ -41,7 +41,6 @@ fn chunk_key(bound: &[u8]) -> Vec<u8> {
     }
 }
 
-/// A chunk that was read.
 struct Chunk {
     key: IVec,
     bytes: Vec<u8>,
@@ -110,7 +109,7 @@ impl Chunks {
 
     /// The last record from `from` on that is before `to`. Where records are removed meanwhile, the lowest must go first.
     pub(super) fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Item>, StoreError> {
-        // The chunk of `to` may begin behind it, so the search begins with the last record of the chunk before.
+        // The chunk of `to` may begin after it, so the search begins with the last record of the chunk before.
         let before = self.0.range(chunk_key(from)..chunk_key(to)).next_back().transpose()?.map(Chunk::decompress);
         let before = before.transpose()?;
         let records = before.as_ref().map(Chunk::records).transpose()?.unwrap_or_default();
@@ -230,7 +229,7 @@ mod tests {
 
         /// Each step also has an iterator that is half read when the writes come.
         #[test]
-        fn chunks_answer_as_a_map_does(steps in prop::collection::vec((any_writes(), any_key(), any_key()), 1..20)) {
+        fn chunks_behave_like_a_map(steps in prop::collection::vec((any_writes(), any_key(), any_key()), 1..20)) {
             let (chunks, mut map) = (chunks(), BTreeMap::<IVec, IVec>::new());
             for (writes, a, b) in steps {
                 let untouched = |(key, _): &Item| !writes.contains_key(key);
@@ -264,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_come_one_by_one_share_chunks() {
+    fn records_written_one_by_one_share_chunks() {
         for order in [|nth| nth, |nth| 1_000 - nth, |nth: u32| nth * 7_919 % 1_009] {
             let chunks = chunks();
             for key in (0..1_000).map(order) {
@@ -275,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_chunk_is_damage() {
+    fn an_invalid_chunk_is_reported_as_corruption() {
         let [cut_record, misplaced] = [&[9, 0, 0, 0, 0, 0, 0, 0][..], &[1, 0, 0, 0, 0, 0, 0, 0, 8]]
             .map(|bytes| Encoder::new().compress_vec(bytes).unwrap());
         for value in [&[][..], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[9, 0xf0], &cut_record, &misplaced] {

@@ -12,7 +12,7 @@ use super::scan::SnapshotScan;
 use crate::{Key, Ledger, Row};
 
 impl Store {
-    /// A ledger of its own, as of the latest entry. Later entries go on meanwhile.
+    /// Returns a copy of the ledger as of the latest entry, without blocking later entries.
     pub fn copy_ledger(self: &Arc<Store>) -> Result<Ledger, StoreError> {
         let mut rows = Rows { scan: self.begin_snapshot(), items: Vec::new().into_iter() };
         rows.scan.skip_trail();

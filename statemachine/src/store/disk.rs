@@ -32,7 +32,6 @@ const BLOCK_CHANGES_MAX: usize = 16;
 /// How many rows are handed to the ledger at a time while they are loaded.
 const LOAD_ROWS: usize = 1_024;
 
-/// A sled database that is open.
 #[derive(Debug)]
 pub(crate) struct Disk {
     pub(crate) tree: BufferedTree,
@@ -79,7 +78,7 @@ impl Disk {
         Ok(IVec::from(whole))
     }
 
-    /// The changes that are stored in one value with this one. None once they are dropped and sled has that.
+    /// Reads the block of changes that contains a revision. It is empty once the block's removal has reached sled.
     pub(crate) fn block(&self, revision: Revision) -> Result<Vec<Change>, StoreError> {
         // The parts of a long value come after its key, and have longer keys.
         let within = |changes: usize| {
@@ -103,7 +102,7 @@ impl Disk {
         Ok(if last >= Some(revision) { changes } else { Vec::new() })
     }
 
-    /// Loads all rows. Checks that each of them decodes to what its key names, and that the store's own record agrees
+    /// Loads all rows. Checks that each of them decodes to what its key names, and that the store's metadata agrees
     /// with their number and digest.
     pub(crate) fn load(&self) -> Result<Loaded, StoreError> {
         guard(|| self.load_unguarded())
@@ -132,7 +131,7 @@ impl Disk {
         Ok(Loaded { ledger, meta, kinds, tail })
     }
 
-    /// Sends all rows in the order of their keys, and then checks them against the store's own record.
+    /// Sends all rows in the order of their keys, and then checks them against the store's metadata.
     #[allow(clippy::needless_pass_by_value, reason = "dropping the sender tells the receiver that no more rows come")]
     fn read_rows(&self, meta: &Meta, sender: SyncSender<Vec<(Key, Row)>>) -> Result<KindDigests, StoreError> {
         let (mut count, mut digest, mut kinds) = (0, 0u128, KindDigests::default());
@@ -153,7 +152,6 @@ impl Disk {
         Ok(kinds)
     }
 
-    /// The store's own record.
     fn meta(&self) -> Result<Meta, StoreError> {
         match self.tree.get(META)? {
             Some(bytes) => decode_value(Kind::Meta, META, &bytes),
@@ -185,7 +183,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Checks the rows and the history against the store's own record, and returns that record.
+    /// Checks the rows and the history against the store's metadata, and returns that record.
     pub(super) fn check(&self) -> Result<Meta, StoreError> {
         guard(|| {
             let meta = self.meta()?;
@@ -201,7 +199,6 @@ impl Disk {
         })
     }
 
-    /// The digest of all rows of one kind.
     pub(super) fn digest_of_kind(&self, tag: u8) -> Result<u128, StoreError> {
         guard(|| {
             let (mut digest, mut buffer) = (0u128, Vec::new());
@@ -237,7 +234,7 @@ impl Disk {
         Ok(tail)
     }
 
-    /// Checks the store's own record against the rows and the history.
+    /// Checks the store's metadata against the rows and the history.
     fn compare(&self, meta: &Meta, rows: u64, digest: u128) -> Result<(), StoreError> {
         if (meta.rows, meta.digest) != (rows, digest) {
             return Err(StoreError::Damaged(format!(
@@ -266,7 +263,6 @@ impl Disk {
         Ok(())
     }
 
-    /// The size of the database in bytes.
     pub(super) fn size(&self) -> Result<u64, StoreError> {
         Ok(self.db.size_on_disk()?)
     }
@@ -300,7 +296,7 @@ fn in_use_or(path: &Path, error: sled::Error) -> StoreError {
     }
 }
 
-/// What is kept in memory of a database.
+/// The in-memory state of a database.
 pub(crate) struct Loaded {
     pub(crate) ledger: Ledger,
     pub(crate) meta: Meta,
@@ -322,12 +318,11 @@ fn sync_all(path: &Path) -> Result<(), StoreError> {
     sync_path(path)
 }
 
-/// Syncs one file or directory.
 pub(crate) fn sync_path(path: &Path) -> Result<(), StoreError> {
     fs::File::open(path).and_then(|file| file.sync_all()).map_err(StoreError::io("sync", path))
 }
 
-/// Makes an error of a panic of sled.
+/// Turns a panic in sled into an error.
 pub(super) fn guard<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -351,7 +346,7 @@ pub(super) fn in_parts<'a>(key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item
     (0u16..).zip(value.chunks(PART_BYTES)).map(move |(number, part)| (key_of(number), part.into()))
 }
 
-/// What a row adds to the digest. `buffer` is overwritten.
+/// A row's contribution to the digest. `buffer` is overwritten.
 pub(crate) fn row_digest(key: &[u8], value: &[u8], buffer: &mut Vec<u8>) -> u128 {
     buffer.clear();
     buffer.extend_from_slice(key);

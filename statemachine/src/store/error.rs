@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::codec::CodecError;
 use crate::{Revision, Rules};
 
-/// Why the store could not do something.
+/// An error of the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process, or another [`Store`](super::Store) of this one, has it open.
@@ -18,11 +18,11 @@ pub enum StoreError {
     /// The operating system refused something.
     #[error("{}: cannot {what}: {source}", path.display())]
     Io {
-        /// What was tried: `create`, `rename`, ...
+        /// The operation: `create`, `rename`, ...
         what: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// Its answer.
+        /// The underlying error.
         source: io::Error,
     },
     /// sled could not read or write.
@@ -31,9 +31,9 @@ pub enum StoreError {
     /// A stored value is not what its key says, or could not be written.
     #[error("value of {key}: {source}")]
     Value {
-        /// The key, as text for people.
+        /// The key, in readable form.
         key: String,
-        /// What is wrong.
+        /// The underlying error.
         source: CodecError,
     },
     /// The data was written under a cluster version that this build does not support. It is left as it is.
@@ -52,10 +52,10 @@ pub enum StoreError {
         /// The newest that this build knows.
         known: u32,
     },
-    /// What is stored contradicts itself.
+    /// The stored data is inconsistent.
     #[error("{0}")]
     Damaged(String),
-    /// The files of an open store have lost what was written to them: see [`Store::check_files`](super::Store::check_files).
+    /// The files of an open store are corrupt: see [`Store::check_files`](super::Store::check_files).
     #[error("the database files are corrupt; affected row kinds: {}", kinds.join(", "))]
     Rotten {
         /// The kinds of rows that differ or cannot be read, as in [`Key`](crate::Key), or `History`.
@@ -67,7 +67,7 @@ pub enum StoreError {
     /// The change right after that revision is no longer in the history.
     #[error("the history after revision {after} is compacted: the oldest revision is {oldest}, the latest {newest}")]
     TooOld {
-        /// The revision that was asked for.
+        /// The requested revision.
         after: Revision,
         /// The oldest change kept. If none is kept, one more than `newest`.
         oldest: Revision,
@@ -79,9 +79,9 @@ pub enum StoreError {
     Snapshot {
         /// The file.
         path: PathBuf,
-        /// Where the block begins that is wrong.
+        /// The offset of the invalid block.
         at: u64,
-        /// What is wrong.
+        /// The reason.
         why: String,
     },
     /// So much changed while a snapshot was written that more old values had to be set aside than allowed. The store is

@@ -41,7 +41,7 @@ impl Bounds {
     }
 }
 
-/// What a writer of the history keeps from one entry to the next.
+/// The feed writer's state between entries.
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     /// The pairs that this entry's changes add to the index.
@@ -116,7 +116,8 @@ impl Feed {
                 self.oldest.clear();
             }
         }
-        // What the trail has just taken waits for the next entry, or each write to a full history would cost two.
+        // Records that the trail has just received are trimmed by the next entry, or each write to a full history would
+        // cost two.
         let dropped = meta.history.first - kept_from;
         self.has_trim_backlog |= dropped == budget || (dropped > 0 && steps == 0) || meta.history.count() > bounds.rows;
         trail.stage(staged)?;

@@ -23,10 +23,10 @@ const HISTORY: &str = "History";
 
 impl Store {
     /// Reads everything back from disk and compares it with what was written. The error is [`StoreError::Rotten`] if
-    /// something is lost, and any other one if the files could not be checked.
+    /// data is lost, and any other if the files could not be checked.
     ///
-    /// This needs room for a copy of the files. Entries go on meanwhile. Only if the copy is not sound, which may be
-    /// because sled wrote while it was made, do they wait until a second one is there.
+    /// This needs disk space for a copy of the files, and does not block entries. Only if the copy is invalid, perhaps
+    /// because sled wrote meanwhile, are entries blocked while a second one is made.
     pub fn check_files(&self) -> Result<(), StoreError> {
         let copy = self.dir.join(COPY);
         let checked = self.check_copies(&copy);
@@ -51,7 +51,7 @@ impl Store {
         if kinds.is_empty() { Ok(()) } else { Err(StoreError::Rotten { kinds }) }
     }
 
-    /// Copies the files while entries go on. Returns whether the copy is sound, and has everything that was written before.
+    /// Copies the files without blocking entries. Returns whether the copy is valid and has all earlier writes.
     fn copy_while_written(&self, copy: &Path) -> Result<bool, StoreError> {
         let disk = self.disk.read();
         let before = self.meta();
@@ -64,7 +64,7 @@ impl Store {
         Ok(copied == before || (!is_at_rest && copied.history.last() >= before.history.last()))
     }
 
-    /// How many bytes the files have.
+    /// The size of the files, in bytes.
     pub fn disk_bytes(&self) -> Result<u64, StoreError> {
         self.disk.read().size()
     }
@@ -95,13 +95,13 @@ fn unless_damaged<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreErro
     }
 }
 
-/// Has the operating system read these files from disk when they are next read.
+/// Evicts the files from the page cache, so that the next read comes from disk.
 fn forget_cached(path: &Path) -> Result<(), StoreError> {
     for item in fs::read_dir(path).map_err(StoreError::io("list", path))? {
         let below = item.map_err(StoreError::io("list", path))?.path();
         if below.is_file() {
             let file = fs::File::open(&below).map_err(StoreError::io("open", &below))?;
-            // Only what is on disk already is forgotten.
+            // Only clean pages are evicted.
             file.sync_all().map_err(StoreError::io("sync", &below))?;
             #[cfg(target_os = "linux")]
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_that_the_system_does_not_open_is_not_taken_for_damaged() {
+    fn an_os_error_opening_the_copy_is_not_corruption() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let found = differing(&file.path().join("below-a-file"), &KindDigests::default());
         assert!(found.is_err(), "{found:?}");

@@ -43,14 +43,14 @@ fn changes(disk: &Disk, kept: Extent, after: Revision, limit: usize) -> Result<V
     Ok(found)
 }
 
-/// Which intervals are asked for.
+/// The filter and page of an interval query.
 #[derive(Clone, Copy, Debug)]
 pub struct Search {
-    /// Only those that began before this revision. For the next page, it is that of the last interval's `from`.
+    /// Only intervals that began before this revision. For the next page, pass that of the last interval's `from`.
     pub before: Option<Revision>,
-    /// At most so many, but those without a known beginning come all on the last page.
+    /// The page size. Intervals without a known beginning all come on the last page, regardless of it.
     pub limit: usize,
-    /// Only those that include this time, or may include it because their beginning is not known.
+    /// Only intervals that include this time, or may include it because their beginning is unknown.
     pub at: Option<Millis>,
     /// Reads only the feed, and not the audit trail. That leaves out everything before a restore.
     pub is_recent: bool,
@@ -126,11 +126,11 @@ impl Store {
         changes(&self.disk.read(), self.history_extent(), after, limit)
     }
 
-    /// Who held an address, which Node hosted it and where it was attached, the latest first.
+    /// The intervals in which an address was held, hosted or attached, latest first.
     ///
     /// Returns at most `limit` intervals that began before the revision `before`, if that is given. For the next page,
-    /// `before` is the revision of the last interval's `from`. Intervals that began before the history come last, all
-    /// of them on the last page.
+    /// `before` is the revision of the last interval's `from`. Intervals that began before the history all come on the
+    /// last page.
     pub fn history_of_address(
         &self,
         address: IpAddr,
@@ -140,8 +140,8 @@ impl Store {
         self.intervals(Whose::Address(address), Search::page(before, limit))
     }
 
-    /// What an owner held, hosted, had attached or was bound to, in the pages of [`Store::history_of_address`]. The
-    /// owner is named by the text that [`owner_text`](super::owner_text) gives, and a Node by `node/NAME`.
+    /// The intervals of an owner, paged like [`Store::history_of_address`]. The owner is named by the text that
+    /// [`owner_text`](super::owner_text) gives, and a Node by `node/NAME`.
     pub fn history_of_owner(
         &self,
         owner: &str,
@@ -195,7 +195,7 @@ impl Store {
         Ok(revisions)
     }
 
-    /// Adds what still lasts and whose beginning was dropped, which only the rows record.
+    /// Adds the open intervals whose beginning was trimmed, which only the rows record.
     fn add_lasting(&self, whose: Whose<'_>, pairing: &mut Pairing) {
         let oldest = self.history_extent().first;
         if oldest == 1 {

@@ -12,10 +12,10 @@ use crate::object::{PoolId, StatefulSetId};
 use crate::stamp::Stamp;
 use crate::{Millis, Name, Revision};
 
-/// A time during which something held.
+/// A period during which an address was held, hosted or attached, or a Pod was bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interval {
-    /// What held.
+    /// The fact that was true during the interval.
     pub subject: Subject,
     /// The change that began it. `None` if that is older than the history.
     pub from: Option<Edge>,
@@ -23,19 +23,19 @@ pub struct Interval {
     pub to: Option<Edge>,
 }
 
-/// What an interval is about.
+/// The fact that an interval records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
-    /// Somebody held an address.
+    /// An address was allocated.
     Held {
         /// The address.
         address: IpAddr,
         /// The pool of the address.
         pool: PoolId,
-        /// Who held it.
+        /// The holder.
         holder: Holder,
     },
-    /// A Node hosted an Egress address.
+    /// A Node hosted an egress IP.
     Carried {
         /// The address.
         address: IpAddr,
@@ -73,7 +73,7 @@ pub struct Edge {
     pub index: u64,
     /// That entry's time.
     pub at: Millis,
-    /// What caused the change. `None` if the change is older than the history and only known from a row's stamp.
+    /// The cause. `None` if the change is older than the history and only known from a row's stamp.
     pub cause: Option<Cause>,
 }
 
@@ -88,7 +88,7 @@ impl Edge {
     }
 }
 
-/// What an interval is about, without who: intervals of one slot never overlap.
+/// A subject without its holder, Node or Pod. Intervals of one slot never overlap.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Slot {
     Held(IpAddr),
@@ -118,7 +118,7 @@ impl Subject {
     }
 }
 
-/// The address or the owner whose intervals are asked for.
+/// The address or owner to search the history for.
 #[derive(Clone, Copy, Debug)]
 pub enum Whose<'a> {
     /// An address.
@@ -159,7 +159,7 @@ fn pod_text(pod: &PodRef) -> String {
     format!("pod/{}/{}", pod.namespace, pod.name)
 }
 
-/// What an event ended and what it began, in this order.
+/// The subject of the interval that an event ended, and of the one that it began.
 pub(super) fn ended_and_begun(event: Event) -> (Option<Subject>, Option<Subject>) {
     match event {
         Event::Granted { address, pool, holder } => (None, Some(Subject::Held { address, pool, holder })),

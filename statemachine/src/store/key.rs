@@ -2,7 +2,7 @@
 
 use crate::{Key, Revision};
 
-/// The key of the store's own record.
+/// The key of the store's metadata.
 pub(crate) const META: &[u8] = &[0x00];
 /// The key of the audit trail's head. The trail lies before the rows, where builds without it do not look.
 pub(crate) const TRAIL: u8 = 0x01;
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_row_lies_where_a_start_reads_rows() {
+    fn every_row_kind_is_in_the_key_range_loaded_at_startup() {
         for kind in crate::kinds::KINDS {
             assert!((ROWS..ROWS_END).contains(&(ROW + kind.tag)), "{}", kind.name);
         }
@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_come_back_and_keep_their_order(a in any_key(), b in any_key()) {
+        fn keys_round_trip_and_preserve_order(a in any_key(), b in any_key()) {
             let (bytes_a, bytes_b) = (bytes_of(&a), bytes_of(&b));
             prop_assert_eq!(decode_key(&bytes_a), Some(a.clone()));
             prop_assert_eq!(bytes_a.cmp(&bytes_b), a.cmp(&b));
@@ -141,7 +141,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_that_are_no_key_are_refused_or_come_back(bytes in prop::collection::vec(any::<u8>(), 0..12)) {
+        fn arbitrary_bytes_are_rejected_or_round_trip(bytes in prop::collection::vec(any::<u8>(), 0..12)) {
             if let Some(key) = decode_key(&bytes) {
                 prop_assert_eq!(bytes_of(&key), bytes);
             }

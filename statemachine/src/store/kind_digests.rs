@@ -19,7 +19,6 @@ impl KindDigests {
         self.0.iter().map(|(tag, sum)| (*tag, *sum))
     }
 
-    /// The digest of one kind.
     pub(super) fn of(&self, tag: u8) -> u128 {
         self.0.get(&tag).copied().unwrap_or(0)
     }
@@ -30,12 +29,10 @@ impl KindDigests {
         crate::kinds::KINDS.iter().filter(|kind| differs(kind)).map(|kind| kind.name).collect()
     }
 
-    /// Adds the digest of a row, by its stored key.
     pub(super) fn add(&mut self, key: &[u8], digest: u128) {
         self.change(key, |sum| sum.wrapping_add(digest));
     }
 
-    /// Subtracts the digest of a row that is gone.
     pub(super) fn subtract(&mut self, key: &[u8], digest: u128) {
         self.change(key, |sum| sum.wrapping_sub(digest));
     }

@@ -6,7 +6,7 @@ use super::error::StoreError;
 use crate::Revision;
 use crate::rules::{self, Rules};
 
-/// What the store holds. It is written with every batch, so that opening the store can check that everything is there.
+/// The store's metadata. It is written with every batch, so that opening the store can check that nothing is missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     /// The position that the caller gave with the last entry. The store does not interpret it. `None` before the first
@@ -25,7 +25,6 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// The record of an empty store.
     pub(crate) fn empty() -> Meta {
         Meta { position: None, digest: 0, rows: 0, history: Extent { first: 1, next: 1 }, indexed: 1, rules: 1 }
     }

@@ -111,7 +111,7 @@ impl Store {
         read(&self.ledger.read())
     }
 
-    /// What a command would change if it were applied now: see [`Ledger::preview`]. Entries and readers wait for it.
+    /// Returns the changes that a command would make: see [`Ledger::preview`]. It blocks entries and readers.
     ///
     /// A preview only locks the ledger, and does not wait for sled. So it can run after an entry was applied to the
     /// ledger and before its rows are read again to be written. That is safe, because a preview leaves every row as it
@@ -163,12 +163,12 @@ impl Store {
         self.writer.lock().kinds.clone()
     }
 
-    /// The store's own record, as of the latest entry.
+    /// The store's metadata, as of the latest entry.
     pub fn meta(&self) -> Meta {
         self.meta.read().clone()
     }
 
-    /// Which changes the feed has.
+    /// The range of revisions in the feed.
     pub fn history_extent(&self) -> Extent {
         self.meta.read().history
     }

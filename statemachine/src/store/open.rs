@@ -50,7 +50,7 @@ pub struct Opened {
 pub struct SetAside {
     /// Its new path: that of the store, `.bad-`, the time, `-` and a word that says why.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// The error that it failed with.
     pub why: StoreError,
 }
 
@@ -129,7 +129,7 @@ impl Store {
 }
 
 impl Store {
-    /// Has the next start set this store aside and begin with an empty one, whatever it finds.
+    /// Marks the store as corrupt, so that the next start quarantines it and begins with an empty one.
     pub fn condemn(&self, why: &StoreError) -> Result<(), StoreError> {
         write_current(&self.dir, &why.to_string())
     }

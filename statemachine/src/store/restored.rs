@@ -102,7 +102,7 @@ mod tests {
 
     /// R16.36, R16.37
     #[test]
-    fn a_restored_store_adopts_again_and_goes_on_from_a_higher_revision() {
+    fn a_restored_store_adopts_again_and_resumes_at_a_higher_revision() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Arc::new(Store::open(&dir.path().join("ledger"), Options::default()).expect("it opens").store);
         apply(&store, Action::Adopt(Adopt::Begin { mode: Mode::Standalone }));

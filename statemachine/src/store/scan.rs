@@ -29,7 +29,7 @@ pub struct SnapshotScan {
 }
 
 impl SnapshotScan {
-    /// The store's own record as of that entry.
+    /// The store's metadata as of that entry.
     pub fn meta(&self) -> &Meta {
         &self.meta
     }

@@ -39,10 +39,10 @@ const BLOCK_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// written, which would otherwise be the whole file.
 pub const SYNC_BYTES: usize = 256 << 10;
 
-/// The state of a store that a snapshot has.
+/// The store state that a snapshot captures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotInfo {
-    /// The store's own record as of the entry at which the snapshot was begun.
+    /// The store's metadata as of the entry at which the snapshot was begun.
     pub meta: Meta,
     /// The ledger's revision as of that entry.
     pub revision: Revision,
@@ -78,7 +78,7 @@ pub(super) fn write(
     written
 }
 
-/// The same, from keys and values that ascend.
+/// Like `write`, from an iterator of ascending keys and values.
 pub(super) fn write_all(
     path: &Path,
     info: &SnapshotInfo,
@@ -120,7 +120,7 @@ fn write_file(
     file.sync()
 }
 
-/// What the snapshot in a file has, by its header. The rest of the file is not read.
+/// Reads only the header of a snapshot file.
 pub fn info(path: &Path) -> Result<SnapshotInfo, StoreError> {
     BlockReader::open(path)?.header()
 }

@@ -21,12 +21,12 @@ use crate::Revision;
 /// About how many bytes an entry of a map takes beside its key and value.
 const ENTRY_BYTES: usize = 64;
 
-/// A reader of the whole store, and what it has yet to read.
+/// The state of a full scan.
 #[derive(Debug)]
 pub(super) struct View {
     /// All keys before this one are read.
     pub(super) next: Vec<u8>,
-    /// Changes from this revision on are newer than what the reader reads.
+    /// Changes from this revision on are newer than the scan.
     history_end: Revision,
     /// The old values of keys from `next` on that were changed since the reader began. `None` for a key that was not
     /// there.
@@ -37,7 +37,6 @@ pub(super) struct View {
 }
 
 impl View {
-    /// A reader that begins now, when `meta` is the store's own record.
     pub(super) fn new(meta: &Meta, allowed: usize) -> View {
         View {
             next: vec![TRAIL],
@@ -70,7 +69,6 @@ impl View {
         self.next = std::mem::take(&mut self.next).max(vec![ROWS]);
     }
 
-    /// Ends the reading, because the store was replaced.
     pub(super) fn replace(&mut self) {
         self.replaced = true;
     }

@@ -9,7 +9,7 @@ use super::kind_digests::KindDigests;
 use super::meta::Meta;
 use crate::{Applied, Ledger};
 
-/// What a write needs beside the store. The buffers are used again for every entry.
+/// The writer's state. Its buffers are reused for every entry.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     /// Whether a write began and did not end.
@@ -34,7 +34,6 @@ struct EncodedRow {
 }
 
 impl Writer {
-    /// The writer of a store whose rows have these digests.
     pub(super) fn new(kinds: KindDigests) -> Writer {
         Writer { kinds, ..Writer::default() }
     }
@@ -48,12 +47,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Notes that the write ended.
     pub(super) fn end(&mut self) {
         self.failed = false;
     }
 
-    /// Begins again with another database, even if the last write failed.
+    /// Resets the writer for another database, even if the last write failed.
     pub(super) fn begin_anew(&mut self, kinds: KindDigests) {
         *self = Writer::new(kinds);
     }
@@ -72,7 +70,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds the encoded rows to the batch, and updates the store's own record.
+    /// Adds the encoded rows to the batch, and updates the store's metadata.
     pub(super) fn stage_rows(&mut self, staged: &mut StagedBatch<'_>, meta: &mut Meta) -> Result<(), StoreError> {
         let mut start = 0;
         for EncodedRow { key_end, value_end, is_fresh } in &self.rows {

@@ -54,14 +54,14 @@ fn differences_are_enough(steps: &[Step]) -> Result<(), TestCaseError> {
 proptest! {
     /// R14.24, R14.25
     #[test]
-    fn the_difference_changes_what_the_whole_list_would(steps in history(3)) {
+    fn observing_the_diff_equals_observing_the_full_list(steps in history(3)) {
         differences_are_enough(&steps)?;
     }
 }
 
 /// The Pod of an ordinal is about to be unbound. Then others may take what the ordinal holds: R14.24.
 #[test]
-fn what_concerns_an_ordinal_that_is_bound_anew_is_named() {
+fn the_diff_includes_the_entries_of_a_rebound_ordinal() {
     let mut fixture = Fixture::<Ledger>::new();
     fixture.pool(pool(ip_pool("p"), "10.0.0.1/24", &["10.0.0.10-10.0.0.29"]));
     fixture.reserve("s", spec(2, &["p"]));

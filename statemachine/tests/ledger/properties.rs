@@ -298,12 +298,12 @@ proptest! {
     }
 
     #[test]
-    fn a_ledger_comes_back_from_its_rows_and_its_log(steps in history(3), points in vec(0..100_usize, 1..4)) {
+    fn a_ledger_is_rebuilt_from_its_rows_and_its_log(steps in history(3), points in vec(0..100_usize, 1..4)) {
         comes_back(&steps, &points)?;
     }
 
     #[test]
-    fn previews_tell_what_a_command_would_change(
+    fn a_preview_returns_the_changes_of_a_command(
         steps in history(2),
         questions in vec(command(), 0..4),
         from in 0..4_usize,

@@ -267,17 +267,17 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn sticky_is_naive(default_capacity in 0..5_u32, operations in prop::collection::vec(operations(), 1..50)) {
+    fn sticky_matches_model(default_capacity in 0..5_u32, operations in prop::collection::vec(operations(), 1..50)) {
         run(Policy::Sticky, default_capacity, &operations);
     }
 
     #[test]
-    fn spread_is_naive(default_capacity in 0..5_u32, operations in prop::collection::vec(operations(), 1..50)) {
+    fn spread_matches_model(default_capacity in 0..5_u32, operations in prop::collection::vec(operations(), 1..50)) {
         run(Policy::Spread, default_capacity, &operations);
     }
 
     #[test]
-    fn consistent_hash_is_naive(
+    fn consistent_hash_matches_model(
         default_capacity in 0..5_u32,
         operations in prop::collection::vec(operations(), 1..50)
     ) {
@@ -287,7 +287,7 @@ proptest! {
 
 /// Enough Nodes for long walks, full stretches and levels with a few Nodes among many.
 #[test]
-fn many_nodes_are_as_naive_as_few() {
+fn many_nodes_match_the_naive_model() {
     for policy in [Policy::Sticky, Policy::Spread, Policy::ConsistentHash] {
         let mut pair = Pair::new(policy, 3);
         for i in 0..60 {

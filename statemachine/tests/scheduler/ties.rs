@@ -15,7 +15,7 @@ fn points(node: &str) -> Vec<u32> {
 }
 
 #[test]
-fn the_names_share_what_they_are_said_to() {
+fn the_colliding_names_share_the_expected_points() {
     for ([a, b], shared) in [(ONE_POINT, 1), (TWENTY_POINTS, 20), (ALL_POINTS, 50)] {
         assert!(a < b);
         let of_b = points(b);

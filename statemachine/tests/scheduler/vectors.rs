@@ -18,7 +18,7 @@ fn abc(policy: Policy, default_capacity: u32) -> Scheduler {
 type Line<'a> = (&'a [(&'a str, Option<u32>)], u32, [Option<&'a str>; 3]);
 
 #[test]
-fn the_table_holds_under_every_policy_that_asks_the_ring() {
+fn the_vectors_hold_under_every_policy_that_uses_the_ring() {
     let (one, two, three) = (Some("node1"), Some("node2"), Some("node3"));
     let all: &[(&str, Option<u32>)] = &[("node1", None), ("node2", None), ("node3", None)];
     let table: [Line; 4] = [
@@ -132,7 +132,7 @@ fn a_lost_node_moves_its_own_addresses_alone() {
 }
 
 #[test]
-fn what_joins_or_goes_moves_nothing_else() {
+fn additions_and_removals_move_no_other_ip() {
     let mut scheduler = hundred_nodes(12);
     scheduler.put_node(&name("node-100"), live(None));
     assert_eq!(act(&mut scheduler), []);
@@ -141,7 +141,7 @@ fn what_joins_or_goes_moves_nothing_else() {
 }
 
 #[test]
-fn the_homeless_are_placed_in_order_when_room_appears() {
+fn unassigned_ips_are_placed_in_order_when_capacity_appears() {
     let mut scheduler = with_pool(Policy::Sticky, 1);
     for (egress, seconds, text) in [("late", 3, "10.0.0.3"), ("early", 1, "10.0.0.1"), ("middle", 2, "10.0.0.2")] {
         scheduler.put_address(ip(text), address(egress, seconds));

@@ -35,7 +35,7 @@ fn crashing() {
 }
 
 #[test]
-fn after_a_crash_the_store_is_that_of_one_entry_and_goes_on_from_it() {
+fn a_crashed_store_recovers_at_an_entry_boundary_and_resumes() {
     let (root, clean) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let dir = root.path().join("state");
     let crashed = Command::new(env::current_exe().unwrap())

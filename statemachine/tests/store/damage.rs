@@ -104,7 +104,7 @@ fn a_flipped_byte_of_a_row_is_found() {
 }
 
 #[test]
-fn only_the_newest_two_that_were_set_aside_stay() {
+fn only_the_two_newest_quarantined_stores_are_kept() {
     let (root, dir, _) = fixture();
     for round in 1..5 {
         fs::write(dir.join("CURRENT"), "?").unwrap();
@@ -117,7 +117,7 @@ fn only_the_newest_two_that_were_set_aside_stay() {
 }
 
 #[test]
-fn a_version_that_never_was_is_found() {
+fn an_invalid_format_version_is_detected() {
     let (_root, dir, _) = fixture();
     tamper(&dir, |tree| {
         let row = tree.get(grant_key()).unwrap().unwrap();
@@ -199,7 +199,7 @@ fn a_piece_of_the_index_that_is_missing_or_elsewhere_is_found_by_a_check() {
 
 /// Every file of the database filled with bytes without a pattern.
 #[test]
-fn noise_is_set_aside() {
+fn a_database_of_random_bytes_is_quarantined() {
     for seed in 0..4u32 {
         let (_root, dir, _) = fixture();
         for item in fs::read_dir(dir.join("rows-1")).unwrap() {
@@ -224,7 +224,7 @@ fn noise_is_set_aside() {
 /// sled takes a database cut short for one that was not flushed: an older state, whole, is as good as an empty one,
 /// because the caller goes on from its position.
 #[test]
-fn a_database_cut_short_is_set_aside_or_older() {
+fn a_truncated_database_is_quarantined_or_opens_at_an_older_entry() {
     for part in [0, 1, 2, 3] {
         let (_root, dir, meta) = fixture();
         let file = dir.join("rows-1/db");
@@ -272,7 +272,7 @@ fn a_database_locked_by_another_is_not_damage() {
 }
 
 #[test]
-fn names_of_what_is_set_aside_do_not_collide() {
+fn quarantine_directory_names_do_not_collide() {
     let (_root, dir, _) = fixture();
     for more in ["", "-2", "-3"] {
         fs::write(dir.join("CURRENT"), "?").unwrap();

@@ -40,7 +40,7 @@ fn a_row_that_is_flipped_on_disk_is_found_while_the_store_is_open() {
 }
 
 #[test]
-fn sound_files_pass_while_entries_go_on() {
+fn intact_files_pass_the_scrub_during_writes() {
     let root = tempfile::tempdir().unwrap();
     let store = open(&root.path().join("state"));
     let done = AtomicBool::new(false);

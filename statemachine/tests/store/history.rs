@@ -35,7 +35,7 @@ fn of(text: &str, from: Option<u64>, to: Option<u64>) -> (String, Option<u64>, O
 }
 
 #[test]
-fn who_held_an_address() {
+fn history_lists_the_holders_of_an_address() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     apply(&store, 1, vec![put_pool(PoolKind::IpPool, 0)]);
@@ -55,7 +55,7 @@ fn who_held_an_address() {
 }
 
 #[test]
-fn where_an_egress_was_and_what_a_node_carried() {
+fn history_lists_placements_by_egress_and_by_node() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     apply(&store, 1, vec![put_pool(PoolKind::ExternalIpPool, 0), put_node(0, true)]);
@@ -76,7 +76,7 @@ fn where_an_egress_was_and_what_a_node_carried() {
 }
 
 #[test]
-fn what_an_ordinal_held_and_which_pods_it_had() {
+fn history_lists_the_addresses_and_pods_of_an_ordinal() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     apply(&store, 1, vec![put_pool(PoolKind::IpPool, 0), reserve(0, 2)]);
@@ -94,7 +94,7 @@ fn what_an_ordinal_held_and_which_pods_it_had() {
 }
 
 #[test]
-fn which_sandboxes_had_an_address() {
+fn history_lists_the_attachments_of_an_address() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     apply(&store, 1, vec![put_pool(PoolKind::IpPool, 0), put_node(0, true), put_agent()]);
@@ -233,7 +233,7 @@ fn long_entries_do_not_make_the_history_grow() {
 
 /// Runs of several levels, while they are merged and dropped: every owner finds its intervals, and nobody else's.
 #[test]
-fn whoever_asks_finds_the_same_as_in_the_changes_themselves() {
+fn every_history_query_matches_a_scan_of_the_changes() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Arc::new(open(dir.path()));
     apply(&store, 1, vec![settings(Some(20_000), None), put_pool(PoolKind::IpPool, 0)]);

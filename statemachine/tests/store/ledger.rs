@@ -36,7 +36,7 @@ fn a_row_is_fresh_only_if_it_was_absent_before_the_entry() {
 }
 
 #[test]
-fn a_preview_tells_what_an_entry_would_change_and_changes_nothing() {
+fn a_preview_returns_the_changes_without_applying_them() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(open(dir.path()));
     apply_all(&store, &[entry(1, vec![put_pool(PoolKind::IpPool, 0), grant("a", 0)])]);
@@ -56,7 +56,7 @@ fn a_preview_tells_what_an_entry_would_change_and_changes_nothing() {
 
 /// Previews come between an entry's change of the ledger and the writing of it.
 #[test]
-fn previews_beside_entries_leave_what_is_stored_as_the_entries_made_it() {
+fn concurrent_previews_do_not_affect_the_stored_rows() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(open(dir.path()));
     apply_all(&store, &[entry(1, vec![put_pool(PoolKind::IpPool, 0)])]);
@@ -82,7 +82,7 @@ fn previews_beside_entries_leave_what_is_stored_as_the_entries_made_it() {
 }
 
 #[test]
-fn the_longest_hold_of_the_ledger_is_known() {
+fn the_longest_ledger_lock_hold_is_recorded() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     assert_eq!(store.longest_hold(), Duration::ZERO);

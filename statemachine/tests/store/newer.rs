@@ -45,7 +45,7 @@ fn is_left_alone(dir: &Path, key: &[u8], before: Vec<u8>, meta: &Meta, is_right:
 }
 
 #[test]
-fn a_store_of_newer_rules_is_left_alone() {
+fn a_store_of_a_newer_cluster_version_is_left_untouched() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let meta = make(&dir);
@@ -58,7 +58,7 @@ fn a_store_of_newer_rules_is_left_alone() {
 }
 
 #[test]
-fn so_is_one_with_a_value_of_a_newer_format() {
+fn a_store_with_a_value_of_a_newer_format_is_left_untouched() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let meta = make(&dir);
@@ -71,7 +71,7 @@ fn so_is_one_with_a_value_of_a_newer_format() {
 }
 
 #[test]
-fn rules_that_the_clock_does_not_have_are_damage() {
+fn a_cluster_version_that_differs_from_the_clock_is_corruption() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     make(&dir);

@@ -54,7 +54,7 @@ proptest! {
 }
 
 #[test]
-fn the_digest_depends_on_rows_and_not_on_how_they_came() {
+fn the_digest_depends_on_the_rows_and_not_on_their_history() {
     let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (a, b) = (open(a.path()), open(b.path()));
     assert_eq!(a.digest(), 0);

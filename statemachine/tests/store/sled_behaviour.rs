@@ -41,7 +41,7 @@ fn values_of_4_kib_stay_in_the_log_and_a_long_one_does_not() {
 /// Everything is in the files when `Db::flush` returns. So `Disk::sync` only has to sync them, and `Store::check_files`
 /// may read a copy of them.
 #[test]
-fn all_is_in_the_files_after_a_flush() {
+fn a_flush_writes_everything_to_the_files() {
     let (root, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let db = open(root.path());
     for n in 0..500u32 {

@@ -107,7 +107,7 @@ fn a_snapshot_taken_while_the_index_is_merged_is_of_one_entry() {
 }
 
 #[test]
-fn every_byte_of_a_file_counts() {
+fn a_change_of_any_snapshot_byte_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(open(&dir.path().join("a")));
     apply_all(&store, &churn(4));
@@ -164,7 +164,7 @@ fn a_snapshot_of_a_store_that_was_replaced_fails() {
 }
 
 #[test]
-fn what_a_crash_leaves_beside_the_store_is_removed() {
+fn leftovers_of_a_crash_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let meta = {
         let store = Arc::new(open(dir.path()));

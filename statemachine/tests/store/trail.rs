@@ -115,7 +115,7 @@ fn a_node_does_not_push_out_the_statefulsets_of_its_pods_namespace() {
 
 /// The older changes have left the feed of one store, and are in the feed of the other.
 #[test]
-fn the_trail_answers_as_the_feed_would() {
+fn the_trail_returns_the_same_intervals_as_the_feed() {
     let dir = tempfile::tempdir().unwrap();
     let [mut short, mut long] = [ROWS, 100 * ROWS].map(|rows| Log::new(&dir.path().join(rows.to_string()), 2, rows));
     for log in [&mut short, &mut long] {

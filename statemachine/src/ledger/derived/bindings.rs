@@ -15,7 +15,7 @@ pub(in crate::ledger) type Ordinal = (StatefulSetId, u32);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Bindings {
     by_uid: HashIndex,
-    /// Only Pods whose names do not contain their ordinals. Those that Kubernetes makes do.
+    /// Only Pods whose names do not end in their ordinals, as Kubernetes' own names do.
     by_name: HashIndex,
 }
 
@@ -27,7 +27,7 @@ fn name_hash(namespace: &str, name: &str) -> u64 {
     xxh3_64_with_seed(name.as_bytes(), xxh3_64(namespace.as_bytes()))
 }
 
-/// The StatefulSet and the ordinal of which Kubernetes would make this name.
+/// Splits `NAME-ORDINAL`.
 fn told_by(name: &str) -> Option<(&str, u32)> {
     let (set, ordinal) = name.rsplit_once('-')?;
     Some((set, ordinal.parse().ok()?))
@@ -71,8 +71,8 @@ impl Bindings {
     }
 }
 
-/// Ordinals by a hash of a text, which takes less memory than the text. The ordinals of one hash ascend, and their rows
-/// tell them apart.
+/// Ordinals by the hash of a string, which takes less memory than the string. Collisions are sorted, and resolved by
+/// reading the rows.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct HashIndex(PackedMap<u64, Vec<Ordinal>>);
 
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_found_whatever_its_name_tells_and_whoever_has_its_hash() {
+    fn a_pod_is_found_despite_a_misleading_name_or_hash_collision() {
         let pods =
             [("default", "db-0"), ("default", "db-2"), ("default", "db-02"), ("other", "db-3"), ("default", "db")];
         let (mut tables, mut bindings) = (Tables::default(), Bindings::default());

@@ -50,28 +50,28 @@ fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> 
     all.starting_at(&(owner.clone(), LOWEST)).take_while(move |(of, _)| *of == owner).map(|(_, address)| address)
 }
 
-/// Who holds which addresses, and for whom which ones cool.
+/// The allocated addresses by holder, and the cooling ones by previous holder.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holders {
     reservations: BTreeMap<StatefulSetId, Holdings>,
-    /// What named owners and Pods outside reservations hold. What an Egress holds is in its row, and what was observed
-    /// is found by its pool.
+    /// The addresses of named owners and of Pods outside reservations. An Egress has its addresses in its row, and
+    /// observed ones are found by pool.
     owners: ByOwner,
     cooling: ByOwner,
 }
 
 impl Holders {
-    /// What a reservation holds. `None` if it holds nothing.
+    /// `None` if the reservation holds nothing.
     pub(in crate::ledger) fn of(&self, id: &StatefulSetId) -> Option<&Holdings> {
         self.reservations.get(id)
     }
 
-    /// What a named owner or a Pod outside reservations holds, ascending.
+    /// The addresses of a named owner or a Pod outside reservations, ascending.
     pub(in crate::ledger) fn of_owner(&self, owner: &OwnerKey) -> impl Iterator<Item = IpAddr> + '_ {
         addresses_of(&self.owners, owner.clone())
     }
 
-    /// The same for all such owners from this one on. Named owners come before Pods.
+    /// The addresses of all such owners from `first` on. Named owners sort before Pods.
     pub(in crate::ledger) fn of_owners_from(&self, first: OwnerKey) -> impl Iterator<Item = (OwnerKey, IpAddr)> + '_ {
         self.owners.starting_at(&(first, LOWEST))
     }
@@ -89,7 +89,7 @@ impl Holders {
         namespaces
     }
 
-    /// Addresses that this owner had, and that cool for all others, ascending.
+    /// The addresses in cool-down that this owner held, ascending.
     pub(in crate::ledger) fn cooling_for(&self, owner: &OwnerKey) -> Vec<IpAddr> {
         addresses_of(&self.cooling, owner.clone()).collect()
     }
@@ -132,7 +132,7 @@ impl Holders {
     }
 }
 
-/// What a reservation holds, by ordinal. `Family as usize` is the index of a family.
+/// A reservation's addresses by ordinal, indexed by `Family as usize`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holdings {
     current: [Runs; 2],
@@ -144,17 +144,15 @@ impl Holdings {
         self.current.iter().all(|runs| runs.len() == 0) && self.former.iter().all(BTreeMap::is_empty)
     }
 
-    /// The current address of each ordinal.
     pub(in crate::ledger) fn current(&self, family: Family) -> &Runs {
         &self.current[family as usize]
     }
 
-    /// How many ordinals have a current address of a family.
     pub(in crate::ledger) fn len(&self, family: Family) -> u32 {
         self.current[family as usize].len()
     }
 
-    /// The former addresses of each ordinal.
+    /// The superseded addresses of each ordinal.
     pub(in crate::ledger) fn former(&self, family: Family) -> &BTreeMap<u32, BTreeSet<IpAddr>> {
         &self.former[family as usize]
     }

@@ -8,20 +8,20 @@ use crate::command::Kubelet;
 use crate::row::{LostPod, LostRow, NodeRow};
 use crate::{Millis, Name, Tables};
 
-/// What is known of the Pods on a Node whose objects are gone. The later one says that they may run longer.
+/// Whether the deleted Pods of a Node have terminated. Later variants allow them to run longer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::ledger) enum Remains {
     /// None of them runs.
     #[default]
     None,
-    /// The kubelet has ended them since this time.
+    /// The kubelet has been terminating them since this time.
     Ending(Millis),
     /// They may run.
     Unknown,
 }
 
 impl Remains {
-    /// Those of a Node; of one that is not declared there are none.
+    /// An undeclared Node has no running Pods.
     fn on(row: Option<&NodeRow>) -> Remains {
         match row {
             None => Remains::None,
@@ -48,14 +48,14 @@ impl Remains {
 pub(in crate::ledger) struct LostPods {
     /// The addresses by the Node of their Pods. Those under `None` depend on all Nodes.
     on: BTreeMap<Option<Name>, BTreeSet<IpAddr>>,
-    /// When the last Pod of each address has ended.
+    /// The termination time of the last Pod of each address.
     ends: BTreeMap<IpAddr, Millis>,
-    /// What is known of each Node on which anything may run.
+    /// The state of each Node on which deleted Pods may still run.
     nodes: BTreeSet<(Remains, Name)>,
 }
 
 impl LostPods {
-    /// When a Pod has ended: 0 if it has already, whatever the time.
+    /// The time at which a Pod counts as terminated, or 0 if it does regardless of the time.
     pub(in crate::ledger) fn end_of(&self, tables: &Tables, pod: &LostPod) -> Millis {
         match &pod.node {
             Some(node) => Remains::on(tables.nodes().get(node)).end_of(pod),
@@ -63,12 +63,11 @@ impl LostPods {
         }
     }
 
-    /// What is known of all Nodes together.
     fn everywhere(&self) -> Remains {
         self.nodes.last().map(|(remains, _)| *remains).unwrap_or_default()
     }
 
-    /// A record changed. The caller must look at the address again.
+    /// The caller must then call `refresh_deadline` for the address.
     pub(super) fn record(&mut self, address: IpAddr, old: Option<&LostRow>, new: Option<&LostRow>) {
         for pod in old.into_iter().flat_map(|row| &row.pods) {
             remove_from(&mut self.on, &pod.node, &address);
@@ -78,7 +77,7 @@ impl LostPods {
         }
     }
 
-    /// A Node changed. Returns the addresses that the caller must look at again.
+    /// Returns the addresses for which the caller must call `refresh_deadline`.
     pub(super) fn node(&mut self, name: &Name, old: Option<&NodeRow>, new: Option<&NodeRow>) -> Vec<IpAddr> {
         let (before, now) = (Remains::on(old), Remains::on(new));
         if before == now {
@@ -94,7 +93,7 @@ impl LostPods {
         here.chain(anywhere).copied().collect()
     }
 
-    /// Looks at an address again. Returns when its last Pod had ended so far, and when that is now.
+    /// Recomputes when the last Pod of an address terminates. Returns the old time and the new.
     pub(super) fn look_at(&mut self, tables: &Tables, address: IpAddr) -> (Option<Millis>, Option<Millis>) {
         let row = tables.lost().get(&address);
         let now = row.and_then(|row| row.pods.iter().map(|pod| self.end_of(tables, pod)).max());
@@ -105,7 +104,7 @@ impl LostPods {
         (before, now)
     }
 
-    /// When the last Pod of an address has ended.
+    /// The termination time of the last Pod of an address.
     pub(in crate::ledger) fn end(&self, address: IpAddr) -> Option<Millis> {
         self.ends.get(&address).copied()
     }

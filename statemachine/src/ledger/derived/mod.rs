@@ -43,38 +43,34 @@ use spaces::{Spaces, Tail};
 use waiters::{Waiter, Waiters};
 use withheld::NodesByAddress;
 
-/// All that is derived.
+/// All indexes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Derived {
-    /// Which addresses of each pool are free, cooling or headroom, and which retired pools still hold.
+    /// The free, cooling and headroom addresses of each pool, and the held ones of retired pools.
     pub(super) spaces: Spaces,
-    /// Who holds what.
     pub(super) holders: Holders,
-    /// Where Pods are bound.
     pub(super) bindings: Bindings,
-    /// How much of each pool each Namespace holds.
+    /// Each Namespace's usage of each pool.
     pub(super) shares: Shares,
-    /// When lost Pods have ended.
+    /// The termination times of lost Pods.
     pub(super) lost: LostPods,
     /// The attachments of each address.
     pub(super) attached: BTreeSet<(IpAddr, AttachmentId)>,
     /// The Nodes that have each address.
     pub(super) nodes_by_address: NodesByAddress,
-    /// What ends by itself, and when.
     pub(super) deadlines: PackedSet<(Millis, Deadline)>,
-    /// Who names which pool.
     pub(super) naming: Naming,
     /// Reservations with work that entries left to the next.
     pub(super) pending: BTreeSet<(Revision, StatefulSetId)>,
     /// Pools with work that entries left to the next.
     pub(super) pool_works: BTreeSet<(Revision, PoolId)>,
-    /// Who waits.
+    /// The pending requests.
     pub(super) waiters: Waiters,
-    /// Which Node hosts which Egress address.
+    /// Which Node hosts which egress IP.
     pub(super) scheduler: Scheduler,
 }
 
-/// What ends at a deadline. The order is that in which deadlines of one time are taken: R1.9.
+/// A timer. Timers with the same deadline fire in this order: R1.9.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Deadline {
     /// The retention of an ordinal.
@@ -94,22 +90,22 @@ pack_enum!(Deadline {
     3 => Attachments(node: plain),
 });
 
-/// Who names which pool.
+/// The objects that reference each pool.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Naming(BTreeMap<PoolId, BTreeSet<PoolUser>>);
 
 impl Naming {
-    /// Everyone who names a pool: reservations by id for an IPPool, and Egresses by creation key for an ExternalIPPool.
+    /// Reservations by ID for an IPPool, and Egresses by creation key for an ExternalIPPool.
     pub(super) fn users(&self, pool: &PoolId) -> impl Iterator<Item = &PoolUser> {
         self.0.get(pool).into_iter().flatten()
     }
 
-    /// The first of those who name a pool, from this bound on.
+    /// The first user of a pool from this bound on.
     pub(super) fn first(&self, pool: &PoolId, from: Bound<&PoolUser>) -> Option<PoolUser> {
         self.0.get(pool)?.range((from, Bound::Unbounded)).next().cloned()
     }
 
-    /// Someone named the pools `before`, and names the pools `now` instead.
+    /// Replaces a user's pool references.
     fn change<'a>(
         &mut self,
         kind: PoolKind,
@@ -126,12 +122,12 @@ impl Naming {
     }
 }
 
-/// A kind of row from which something may be derived.
+/// A row type that may feed indexes.
 pub(super) trait Derive: Kind {
-    /// A row changed from `old` to `new`. The tables have the new one already.
+    /// Handles a row's change from `old` to `new`. The tables already have the new one.
     fn derive(derived: &mut Derived, tables: &Tables, key: &Self::Key, old: Option<&Self>, new: Option<&Self>);
 
-    /// Saves memory for a row that is about to be put, and is not packed: it takes equal names from other rows.
+    /// Saves memory for an unpacked row that is about to be put, by reusing equal names of other rows.
     fn share_names(&mut self, _key: &mut Self::Key, _: &Tables) {}
 }
 
@@ -249,8 +245,8 @@ impl Derive for GrantRow {
             }
             if let Some(pool) = now {
                 derived.spaces.hold(&pool, *address);
-                // A held address that is leaving keeps the pool's ranges, so that other pools need not wait for it any
-                // more.
+                // A held leaving address blocks the pool's range change, so other pools may no longer have to wait for
+                // it.
                 let waiting = tables.pools().get(&pool).and_then(|row| row.waiting.as_ref());
                 let is_leaving = || derived.spaces.pool(&pool).is_some_and(|space| space.is_leaving(*address));
                 if let Some((since, _)) = waiting.filter(|_| is_leaving()) {
@@ -308,14 +304,14 @@ impl Derive for CoolingRow {
         }
         let closed = [old, new].map(|row| row.filter(|row| row.is_closed()));
         for row in closed.iter().flatten() {
-            // Others may get what is no longer closed, and the former holder gets what is.
+            // Others may get a reopened address, and the previous holder may get a closed one.
             match &row.former {
                 Holder::Ordinal { id, .. } => derived.look_at_reservation(tables, id),
                 Holder::Egress { name } => derived.look_at_items(tables, name),
                 Holder::Named { .. } | Holder::Pod { .. } | Holder::Observed { .. } => {}
             }
         }
-        // Nobody else gets a closed address, so it counts for the quota of whose it was: R20.4.
+        // Nobody else gets a closed address, so it counts against its previous holder's quota: R20.4.
         let share =
             |row: Option<&CoolingRow>| row.and_then(|row| Some((row.pool.clone(), row.former.namespace()?.clone())));
         derived.move_share(share(closed[0]), share(closed[1]));
@@ -441,7 +437,7 @@ impl Derive for EgressRow {
         for (position, item) in (0u32..).zip(&now) {
             derived.waiters.change(None, since(item), || Waiter::Item(name.clone(), position));
         }
-        // A pool's ranges are kept by an address that was asked for, and not by one that is chosen.
+        // A requested address blocks a pool's range change, but an automatically chosen one does not.
         for address in now.iter().filter_map(|item| item.chosen) {
             if before.iter().any(|item| item.asked == Some(address)) {
                 derived.waiters.keeps_no_more(address);
@@ -519,13 +515,12 @@ impl Derive for AdoptionRow {
 }
 
 impl Derived {
-    /// The attachments of an address, ascending.
     pub(super) fn attached_to(&self, address: IpAddr) -> impl Iterator<Item = &AttachmentId> {
         let from = self.attached.range((address, AttachmentId::default())..);
         from.take_while(move |(of, _)| *of == address).map(|(_, id)| id)
     }
 
-    /// An address counted for this Namespace's share of a pool, and now counts for that one's.
+    /// Moves one address from one Namespace's usage of a pool to another's.
     fn move_share(&mut self, before: Option<(PoolId, Name)>, now: Option<(PoolId, Name)>) {
         if before == now {
             return;
@@ -549,7 +544,6 @@ impl Derived {
         }
     }
 
-    /// Lost Pods may have ended at another time than before.
     fn look_at_lost(&mut self, tables: &Tables, address: IpAddr) {
         let (before, now) = self.lost.look_at(tables, address);
         if before == now {
@@ -563,7 +557,7 @@ impl Derived {
         }
     }
 
-    /// Brings the ends of a reservation's blocks up to date that want headroom behind them.
+    /// Updates the headroom after a reservation's blocks.
     fn follow_blocks(&mut self, tables: &Tables, id: &StatefulSetId, families: &[Family]) {
         match tables.reservations().get(id) {
             Some(row) => self.follow_blocks_of(tables, id, row, families),
@@ -587,7 +581,7 @@ impl Derived {
         }
         let held = self.holders.of(id)?;
         let block = held.block(family)?;
-        // What is still to be granted is kept free likewise.
+        // Addresses that are still to be granted are kept free like headroom.
         let left = if is_to_plan { spec.replicas.saturating_sub(held.len(family)) } else { 0 };
         let want = spec.headroom.saturating_add(left);
         let pool = &tables.grants().get(&block.first)?.pool;
@@ -599,7 +593,6 @@ impl Derived {
         })
     }
 
-    /// Notifies the scheduler of a Node, if it is declared.
     fn follow_node(&mut self, tables: &Tables, name: &Name) {
         let Some((row, life)) = tables.nodes().get(name).zip(tables.life(name)) else { return };
         let excluded = tables.excluded(name).cloned().unwrap_or_default();
@@ -629,7 +622,7 @@ impl Derived {
         }
     }
 
-    /// A reservation may need something else now, so it is to be looked at if it waits.
+    /// Has a pending reservation retried, because its needs may have changed.
     fn look_at_reservation(&mut self, tables: &Tables, id: &StatefulSetId) {
         tables.reservations().get(id).into_iter().for_each(|row| self.look_at_waiting(row));
     }

@@ -34,7 +34,6 @@ pub(in crate::ledger) struct Runs {
 }
 
 impl Runs {
-    /// How many ordinals have an address.
     pub(in crate::ledger) fn len(&self) -> u32 {
         self.len
     }
@@ -102,7 +101,7 @@ mod tests {
     proptest! {
         /// Ordinals and addresses are the lowest and the highest ones, where a block must not wrap around.
         #[test]
-        fn it_answers_as_a_map_does(steps in prop::collection::vec((-3..4i32, proptest::option::of(0..2i32)), 1..40)) {
+        fn runs_behave_like_a_map(steps in prop::collection::vec((-3..4i32, proptest::option::of(0..2i32)), 1..40)) {
             let (mut runs, mut map) = (Runs::default(), BTreeMap::new());
             for (place, shift) in steps {
                 let ordinal = place.cast_unsigned();

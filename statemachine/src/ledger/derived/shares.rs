@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::Name;
 use crate::object::PoolId;
 
-/// What Namespaces hold of pools, and the quotas.
+/// The Namespaces' usage of pools, and the pools' quotas.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Shares {
     /// No number is 0, and no map is empty.
@@ -14,12 +14,10 @@ pub(in crate::ledger) struct Shares {
 }
 
 impl Shares {
-    /// How many addresses of a pool a Namespace holds.
     pub(in crate::ledger) fn held(&self, pool: &PoolId, namespace: &Name) -> u64 {
         self.held.get(pool).and_then(|held| held.get(namespace)).copied().unwrap_or(0)
     }
 
-    /// How many more addresses of a pool a Namespace may get by the quota.
     pub(in crate::ledger) fn left(&self, pool: &PoolId, namespace: &Name) -> u128 {
         let left = |quota: &u32| u64::from(*quota).saturating_sub(self.held(pool, namespace));
         self.quotas.get(pool).map_or(u128::MAX, |quota| left(quota).into())

@@ -9,8 +9,7 @@ use crate::object::{PoolId, StatefulSetId};
 use crate::row::CoolingRow;
 use crate::{Family, Range, Tables};
 
-/// The spaces of all pools. No two ranges overlap, whether in effect or retired, because such ranges never come into
-/// force.
+/// The free space of all pools. Effective and retired ranges never overlap, because overlapping ones never take effect.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Spaces {
     /// The space of each pool that has ranges in effect.
@@ -21,7 +20,7 @@ pub(in crate::ledger) struct Spaces {
     retired: RangeMap,
     /// Held addresses outside the ranges in effect of their pool. They belong to its retired row.
     strays: BTreeMap<PoolId, BTreeSet<IpAddr>>,
-    /// The ends of blocks that want headroom behind them, by reservation and family.
+    /// The ends of blocks that want headroom after them, by reservation and family.
     tails: BTreeMap<(StatefulSetId, Family), Tail>,
 }
 
@@ -38,22 +37,18 @@ impl Spaces {
         self.pools.get(pool)
     }
 
-    /// The space of the pool that has this address in its effective ranges.
     pub(in crate::ledger) fn pool_at(&self, address: IpAddr) -> Option<&FreeSpace> {
         self.pools.get(self.in_force.at(address)?)
     }
 
-    /// The pool that has this address in its effective ranges.
     pub(in crate::ledger) fn pool_with(&self, address: IpAddr) -> Option<&PoolId> {
         self.in_force.at(address)
     }
 
-    /// Whether an address lies in the ranges in effect of this pool.
     pub(in crate::ledger) fn is_live(&self, pool: &PoolId, address: IpAddr) -> bool {
         self.pools.get(pool).is_some_and(|space| space.range_of(address).is_some())
     }
 
-    /// Whether any pool has this address, retired ones included.
     pub(in crate::ledger) fn is_anywhere(&self, address: IpAddr) -> bool {
         self.in_force.at(address).is_some() || self.retired.at(address).is_some()
     }
@@ -72,12 +67,10 @@ impl Spaces {
         self.strays.keys()
     }
 
-    /// The pools with ranges in effect that have addresses in common with this range.
     pub(in crate::ledger) fn pools_in(&self, range: Range) -> impl Iterator<Item = &PoolId> {
         self.in_force.in_range(range)
     }
 
-    /// The retired pools that have addresses in common with this range.
     pub(in crate::ledger) fn retired_in(&self, range: Range) -> impl Iterator<Item = &PoolId> {
         self.retired.in_range(range)
     }
@@ -88,7 +81,7 @@ impl Spaces {
         self.pools.get(&tail.pool)?.headroom_behind(tail.last)
     }
 
-    /// The last addresses of a reservation's blocks that want headroom behind them.
+    /// The last addresses of a reservation's blocks that want headroom after them.
     pub(in crate::ledger) fn tails_of(&self, id: &StatefulSetId) -> Vec<IpAddr> {
         let of = |family: &Family| self.tails.get(&(id.clone(), *family)).map(|tail| tail.last);
         Family::ALL.iter().filter_map(of).collect()
@@ -122,7 +115,7 @@ impl Spaces {
         }
     }
 
-    /// A reservation's block ends somewhere else now, or wants no headroom any more.
+    /// Moves or removes the headroom of a reservation's block.
     pub(super) fn set_tail(&mut self, id: &StatefulSetId, family: Family, tail: Option<Tail>) {
         let key = (id.clone(), family);
         let old = match (&tail, self.tails.get_mut(&key)) {
@@ -164,8 +157,8 @@ impl Spaces {
         self.retired.replace(before, now, pool);
     }
 
-    /// Applies a change of a pool's effective ranges. Its space is rebuilt from what is held and what cools in them.
-    /// The caller must set the tails of its blocks again.
+    /// Rebuilds a pool's free space from its held and cooling addresses. The caller must set the tails of its blocks
+    /// again.
     pub(super) fn set_ranges(&mut self, tables: &Tables, pool: &PoolId, before: &[Range], now: &[Range]) {
         self.in_force.replace(before, now, pool);
         let mut held: BTreeSet<IpAddr> = self.strays.remove(pool).unwrap_or_default();
@@ -192,7 +185,7 @@ impl Spaces {
     }
 }
 
-/// Keeps a freed address from others: from all of them if it is closed (R4.22).
+/// Keeps a released address from others; a closed one from everyone (R4.22).
 fn cool(space: &mut FreeSpace, address: IpAddr, row: &CoolingRow) {
     if row.is_closed() {
         space.close(address);
@@ -206,7 +199,6 @@ fn cool(space: &mut FreeSpace, address: IpAddr, row: &CoolingRow) {
 struct RangeMap(BTreeMap<IpAddr, (Range, PoolId)>);
 
 impl RangeMap {
-    /// A pool has other ranges.
     fn replace(&mut self, before: &[Range], now: &[Range], pool: &PoolId) {
         for range in before {
             self.remove(*range, pool);

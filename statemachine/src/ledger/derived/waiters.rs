@@ -13,7 +13,7 @@ use super::spaces::Spaces;
 use crate::object::{PoolId, StatefulSetId};
 use crate::{Name, Revision};
 
-/// Something that waits.
+/// A pending request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::ledger) enum Waiter {
     Pool(PoolId),
@@ -22,15 +22,14 @@ pub(in crate::ledger) enum Waiter {
     Item(Name, u32),
 }
 
-/// One condition for a reservation or an item to be met.
+/// A precondition of a pending reservation or Egress item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::ledger) enum Condition {
-    /// It cannot hold before something is declared otherwise.
+    /// It cannot be met until a spec changes.
     Never,
-    /// One of these pools has so many free addresses, all in one run if `in_one_run` is set, and the Namespace may get
-    /// as many of it.
+    /// One of these pools has `count` free addresses, contiguous if `in_one_run` is set, within the Namespace's quota.
     Room { pools: Vec<PoolId>, count: u128, in_one_run: bool, namespace: Option<Name> },
-    /// The Namespace may get so many addresses of the pool.
+    /// The Namespace's remaining quota of the pool is at least `count`.
     Share { pool: PoolId, namespace: Name, count: u128 },
     /// One of these pools has the address, and it is free.
     Address { pools: Vec<PoolId>, address: IpAddr },
@@ -59,7 +58,7 @@ impl Condition {
         }
     }
 
-    /// What to watch for while it does not hold.
+    /// The events that may satisfy an unmet condition.
     pub(in crate::ledger) fn watches(&self, spaces: &Spaces, shares: &Shares) -> Vec<Watch> {
         match self {
             Condition::Never => Vec::new(),
@@ -76,8 +75,8 @@ impl Condition {
                 };
                 pools.iter().map(watch).collect()
             }
-            // If none of these pools has the address, one of them gets it only when its ranges change. Then everyone
-            // who names it is looked at anyway.
+            // If none of these pools has the address, one gets it only when its ranges change, which requeues all its
+            // users anyway.
             Condition::Address { pools, address } => {
                 let theirs = pools.iter().any(|pool| spaces.is_live(pool, *address));
                 theirs.then_some(Watch::Address(*address)).into_iter().collect()
@@ -86,16 +85,16 @@ impl Condition {
     }
 }
 
-/// What a waiter is watched for by.
+/// An event that wakes a waiter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::ledger) enum Watch {
-    /// When so many addresses of a pool are free.
+    /// A pool has this many free addresses.
     Count(PoolId, u128),
-    /// When a free run of a pool is so long.
+    /// A pool has a free run of this length.
     Run(PoolId, u128),
-    /// When an address is free.
+    /// An address is free.
     Address(IpAddr),
-    /// When a Namespace may get so many addresses of a pool.
+    /// A Namespace has this much quota left in a pool.
     Share(PoolId, Name, u128),
 }
 
@@ -104,28 +103,28 @@ pub(in crate::ledger) enum Watch {
 pub(in crate::ledger) struct Waiters {
     order: BTreeMap<Revision, Waiting>,
     by_watch: BTreeMap<Watch, BTreeSet<Revision>>,
-    /// Waiters that are to be looked at, because they may need something else now.
+    /// The waiters to retry, because their needs may have changed.
     due: BTreeSet<Revision>,
-    /// What was freed since all waiters were last found to wait for a reason.
+    /// The pools and addresses with releases since the last complete retry pass.
     freed_in: BTreeSet<PoolId>,
     freed: BTreeSet<IpAddr>,
-    /// Who no longer holds something of which pool.
+    /// The pools and Namespaces whose quota usage dropped.
     freed_shares: BTreeSet<(PoolId, Name)>,
-    /// Whether waiting pools are to be looked at.
+    /// Whether to recheck the waiting pools.
     pools: bool,
-    /// Waiters that the command in progress looked at. If it is taken back, they are to be looked at again.
+    /// The waiters that the current command checked. A rollback requeues them.
     looked_at: Vec<Revision>,
 }
 
 #[derive(Clone, Debug)]
 struct Waiting {
     who: Waiter,
-    /// What it waited for when it was last looked at. `None` if that was never, or if it may be something else now.
+    /// Its conditions at the last check. `None` if it was never checked, or they may have changed.
     conditions: Option<Vec<Condition>>,
     watched: Vec<Watch>,
 }
 
-/// Who waits, and since when, follows from the rows. All else here only saves work.
+/// The waiters and their order follow from the rows. Everything else is only an optimization.
 impl PartialEq for Waiters {
     fn eq(&self, other: &Waiters) -> bool {
         self.all().eq(other.all())
@@ -150,7 +149,7 @@ impl Waiters {
         })
     }
 
-    /// Something began to wait, or no longer waits.
+    /// Adds, moves or removes a waiter.
     pub(super) fn change(&mut self, before: Option<Revision>, now: Option<Revision>, who: impl FnOnce() -> Waiter) {
         if before == now {
             return;
@@ -166,7 +165,6 @@ impl Waiters {
         }
     }
 
-    /// A waiter may need something else now.
     pub(super) fn look_at(&mut self, since: Revision) {
         if let Some(waiting) = self.order.get_mut(&since) {
             waiting.conditions = None;
@@ -194,7 +192,6 @@ impl Waiters {
         }
     }
 
-    /// A Namespace holds one address of a pool less.
     pub(super) fn share_freed(&mut self, pool: PoolId, namespace: Name) {
         if self.order.is_empty() {
             return;
@@ -209,18 +206,17 @@ impl Waiters {
         self.pools = true;
     }
 
-    /// An address is held now that keeps the ranges of a waiting pool. So other pools may no longer have to wait for
-    /// it, unless another address kept its ranges before.
+    /// An address that blocks a pool's range change was allocated. Other pools may no longer have to wait for that
+    /// pool, unless another address already blocked it.
     pub(super) fn kept(&mut self, since: Revision) {
         self.pools |= self.order.get(&since).is_none_or(|waiting| waiting.watched.is_empty());
     }
 
-    /// An address that is held no longer keeps the ranges of a pool.
+    /// A held address no longer blocks a pool's range change.
     pub(super) fn keeps_no_more(&mut self, address: IpAddr) {
         self.pools |= self.by_watch.contains_key(&Watch::Address(address));
     }
 
-    /// Whether waiting pools are to be looked at.
     pub(in crate::ledger) fn pools_are_due(&self) -> bool {
         let watched = |address: &IpAddr| {
             let who = self.by_watch.get(&Watch::Address(*address));
@@ -229,7 +225,7 @@ impl Waiters {
         self.pools || self.freed.iter().any(watched)
     }
 
-    /// Waiting pools were looked at. Each is watched for by the address that keeps its ranges, if one does.
+    /// Records a check of the waiting pools. Each watches the address that blocks it, if there is one.
     pub(in crate::ledger) fn watch_pools(&mut self, kept_by: Vec<(Revision, Option<IpAddr>)>) {
         for (since, address) in kept_by {
             self.looked_at.push(since);
@@ -238,7 +234,7 @@ impl Waiters {
         self.pools = false;
     }
 
-    /// The first reservation or item that is to be looked at.
+    /// The first reservation or Egress item to retry.
     pub(in crate::ledger) fn first_due(&self, spaces: &Spaces, shares: &Shares) -> Option<Revision> {
         let first = |waiters: &BTreeSet<Revision>| {
             waiters.iter().find(|since| !matches!(self.get(**since), Some(Waiter::Pool(_)))).copied()
@@ -267,7 +263,7 @@ impl Waiters {
         self.order.get(&since)?.conditions.as_deref()
     }
 
-    /// A waiter was looked at, and one of its conditions does not hold. It is watched for by these.
+    /// Records that a waiter has an unmet condition, and the events that wake it.
     pub(in crate::ledger) fn looked_at(&mut self, since: Revision, conditions: Vec<Condition>, watches: Vec<Watch>) {
         self.watch(since, watches);
         self.looked_at.push(since);
@@ -277,13 +273,12 @@ impl Waiters {
         }
     }
 
-    /// The command in progress is done, and what it found out about waiters stays true.
+    /// Keeps the results of the current command's checks.
     pub(in crate::ledger) fn commit(&mut self) {
         self.looked_at.clear();
     }
 
-    /// The command in progress is taken back. What it found out about waiters may not be true of the rows as they were,
-    /// so these waiters are looked at again.
+    /// Requeues the waiters that the current command checked, because the results may not hold for the restored rows.
     pub(in crate::ledger) fn take_back(&mut self) {
         for since in std::mem::take(&mut self.looked_at) {
             self.look_at(since);
@@ -291,12 +286,12 @@ impl Waiters {
         }
     }
 
-    /// All waiters were found to wait for a reason.
+    /// Ends a retry pass in which every waiter was found to be blocked.
     pub(in crate::ledger) fn all_looked_at(&mut self) {
         self.freed_in.clear();
         self.freed.clear();
         self.freed_shares.clear();
-        // Only pools are left in `due`, and they are looked at together.
+        // Only pools are left in `due`, and they are rechecked together.
         self.due.clear();
     }
 

@@ -46,14 +46,13 @@ impl Derive for NodeAddresses {
 }
 
 impl Derived {
-    /// Why a pool withholds one of its addresses.
     pub(in crate::ledger) fn find_withheld(&self, tables: &Tables, pool: &PoolId, address: IpAddr) -> Option<Withheld> {
         let all = self.withheld(tables, pool, &[Range::new(address, address)?]);
         all.into_iter().find(|(range, _)| range.contains(address)).map(|(_, why)| why)
     }
 
-    /// What a pool withholds and why, in the order of R25.1. The ranges may overlap, and lie outside the pool. Of the
-    /// Nodes' addresses only those `within` these ranges are listed.
+    /// The ranges that a pool withholds and why, in the order of R25.1. They may overlap, or be outside the pool. Node
+    /// addresses are listed only `within` these ranges.
     fn withheld(&self, tables: &Tables, pool: &PoolId, within: &[Range]) -> Vec<(Range, Withheld)> {
         let Some(row) = tables.pools().get(pool).filter(|_| rules::avoids_conflicts(tables.clock().rules)) else {
             return Vec::new();
@@ -72,7 +71,6 @@ impl Derived {
         all
     }
 
-    /// Brings a pool's free space up to date with what it withholds.
     pub(super) fn withhold_in(&mut self, tables: &Tables, pool: &PoolId) {
         let Some(row) = tables.pools().get(pool) else { return };
         let ranges: Vec<Range> = self.withheld(tables, pool, &row.ranges).into_iter().map(|(range, _)| range).collect();

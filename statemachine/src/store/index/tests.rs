@@ -142,7 +142,7 @@ fn an_entry_does_a_bounded_part_of_a_merge() {
 }
 
 #[test]
-fn what_is_dropped_goes_from_the_disk() {
+fn trimmed_changes_are_removed_from_the_stored_index() {
     let mut fixture = Fixture::new();
     while fixture.meta.history.next < 80_000 {
         fixture.entry(100, 1);
@@ -164,7 +164,7 @@ fn what_is_dropped_goes_from_the_disk() {
 }
 
 #[test]
-fn keys_name_runs_and_nothing_else_does() {
+fn only_valid_piece_keys_decode() {
     for (level, revision) in [(0, 1), (0, 1_025), (1, 16_385), (5, 1)] {
         let run = Run::covering(level, revision).unwrap();
         assert_eq!(run.begin, revision);

@@ -37,13 +37,13 @@ use crate::{Change, Millis};
 use queues::Queues;
 use record::{Place, Queue, QueueId, queue_key};
 
-/// What is kept in memory of the trail. The records are only on disk.
+/// The in-memory state of the trail. The records are only on disk.
 #[derive(Debug, Default)]
 pub(crate) struct Trail {
     /// `None` until the feed hands over its first change.
     pub(super) head: Option<Head>,
     queues: Queues,
-    /// What the current entry has changed.
+    /// The parts that the current entry has changed.
     is_head_changed: bool,
     changed: BTreeSet<QueueId>,
 }

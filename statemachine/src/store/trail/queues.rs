@@ -14,7 +14,7 @@ pub(super) struct Queues {
     by_share: BTreeSet<(u64, Tenant)>,
 }
 
-/// What counts for one tenant.
+/// The records and queues of one tenant.
 #[derive(Debug, Default)]
 struct Share {
     records: u64,

@@ -12,21 +12,21 @@ use crate::store::error::StoreError;
 use crate::store::interval::Whose;
 use crate::{Millis, Revision};
 
-/// What the history knows of an address or an owner: everything from `since` on, except for the gaps and the cuts.
+/// The period that the history covers for an address or an owner: from `since` on, except for the gaps and the cuts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coverage {
     /// The revision at which the history begins. It is 1 if no change was dropped from its beginning.
     pub revision: Revision,
     /// The time at which it begins.
     pub since: Millis,
-    /// What restores have lost, ascending.
+    /// The periods lost in restores, ascending.
     pub gaps: Vec<Gap>,
-    /// The tenants whose oldest records were dropped for their number, and the time of the last such record.
+    /// The tenants whose oldest records were dropped because the trail was full, and the time of the last such record.
     pub cuts: BTreeMap<Tenant, Millis>,
 }
 
 impl Store {
-    /// What the history knows of an address or an owner. Any tenant may have had an address, so it has all cuts.
+    /// The history's coverage of an address or an owner. Any tenant may have held an address, so all cuts apply to it.
     pub fn history_coverage(&self, whose: Whose<'_>) -> Result<Coverage, StoreError> {
         let Head { revision, at: since, gaps } = self.history_head()?;
         let mut cuts = BTreeMap::new();
@@ -44,7 +44,7 @@ impl Store {
         Ok(Coverage { revision, since, gaps, cuts })
     }
 
-    /// How many records of the history were dropped for their number and not their age, since the store was opened.
+    /// The number of records dropped because the history was full, since the store was opened.
     pub fn history_trimmed(&self) -> u64 {
         self.trimmed.load(Ordering::Relaxed)
     }

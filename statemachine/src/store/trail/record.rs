@@ -14,12 +14,12 @@ use crate::store::interval::{Edge, Subject, ended_and_begun};
 use crate::store::key::{TRAIL_INDEX, TRAIL_QUEUES, TRAIL_RECORDS};
 use crate::{Change, Millis, Name, Revision};
 
-/// Where the history begins, and what restores have lost of it.
+/// The beginning of the history, and the gaps that restores have left in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     /// The changes from this revision on are kept, except for gaps and cuts.
     pub(crate) revision: Revision,
-    /// The same as a time.
+    /// The time of that revision.
     pub(crate) at: Millis,
     /// Ascending.
     pub(crate) gaps: Vec<Gap>,
@@ -37,7 +37,7 @@ impl Head {
     }
 }
 
-/// The time between the last entry of a backup and its restore. What changed in it is unknown.
+/// The time between the last entry of a backup and its restore. The changes in it are unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     /// The ledger's time in the backup.
@@ -50,7 +50,7 @@ pub struct Gap {
     pub resumes: Revision,
 }
 
-/// One of those among whom the history's capacity is shared.
+/// A party that gets a fair share of the history's capacity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Tenant {
     /// The StatefulSets and Pods of a Namespace.
@@ -110,7 +110,7 @@ impl Group {
         xxh3_64(&[&[kind, u8::from(self.is_held_by_pod)], name.as_bytes(), &[0], node.as_bytes()].concat())
     }
 
-    /// Those for whom its records count.
+    /// The tenants that its records count against.
     pub(super) fn tenants(&self) -> impl Iterator<Item = Tenant> + use<> {
         std::iter::once(self.tenant.clone()).chain(self.node.clone().map(Tenant::Node))
     }
@@ -147,14 +147,13 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// What a change ended, then what it began.
+    /// The record of the interval that a change ended, then that of the one it began.
     pub(crate) fn of(change: &Change) -> impl DoubleEndedIterator<Item = Record> {
         let (ended, begun) = ended_and_begun(change.event.clone());
         let record = move |subject, begins| Record { subject, edge: Edge::of(change), begins };
         ended.map(|it| record(it, false)).into_iter().chain(begun.map(|it| record(it, true)))
     }
 
-    /// Its place among all records.
     pub(super) fn order(&self) -> (Revision, bool) {
         (self.edge.revision, self.begins)
     }
