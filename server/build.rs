@@ -21,7 +21,7 @@ fn read_head() -> Option<String> {
     run_git(&["rev-parse", "--short=12", "HEAD"])
 }
 
-/// Names the repository, because a source archive may have been unpacked inside another one.
+/// Passes `--git-dir`, because a source archive may have been unpacked inside another repository.
 fn run_git(args: &[&str]) -> Option<String> {
     let output = Command::new("git").arg("--git-dir=../.git").args(args).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -100,17 +100,17 @@ pub struct AgentArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Egress gateway")]
 struct GatewayArgs {
-    /// Host Egress IPs, and route and SNAT the traffic of selected Pods
+    /// Host egress IPs, and route and SNAT the traffic of selected Pods
     #[arg(long, env = "HOLDFAST_AGENT_GATEWAY")]
     egress_gateway: bool,
     /// Remove the gateway's nftables tables, routing rules, routes, IPs and tunnel from this Node, and exit
     #[arg(long)]
     cleanup: bool,
-    /// The interface for Egress IPs that are not in any interface's subnet, and the trunk for the VLANs of pools
+    /// The interface for egress IPs that are not in any interface's subnet, and the trunk for the VLANs of pools
     #[arg(long, env = "HOLDFAST_EGRESS_INTERFACE", value_name = "NAME", requires = "egress_gateway")]
     #[arg(value_parser = interface)]
     egress_interface: Option<String>,
-    /// The interface from which the Node's own BGP daemon advertises routed Egress IPs (those outside the Node's
+    /// The interface from which the Node's own BGP daemon advertises routed egress IPs (those outside the Node's
     /// subnets). The agent creates it if it is missing
     #[arg(long, env = "HOLDFAST_EGRESS_ROUTE_LINK", value_name = "NAME", requires = "egress_gateway")]
     #[arg(value_parser = route_link)]
@@ -119,13 +119,13 @@ struct GatewayArgs {
     #[arg(long, env = "HOLDFAST_EGRESS_EXCEPT", value_name = "CIDR,...", value_delimiter = ',')]
     #[arg(value_parser = network, requires = "egress_gateway")]
     egress_except: Vec<IpNet>,
-    /// What to do with outbound traffic from a Pod IP that the controller has not sent yet. pass: forward it, unless a
+    /// Policy for outbound traffic from a Pod IP that the controller has not sent yet. pass: forward it, unless a
     /// selected Pod is starting on this Node; drop: always drop it
     #[arg(long, env = "HOLDFAST_UNKNOWN_PODS", value_name = "POLICY", default_value = "pass")]
     #[arg(value_parser = ["pass", "drop"], requires = "egress_gateway")]
     unknown_pods: String,
-    /// What to do with this Node's Egress IPs while there is no leader. witnesses: keep them as long as the witnesses
-    /// vouch for the lease; drop: release them; keep: keep them without fencing
+    /// Policy for this Node's egress IPs while there is no leader. witnesses: keep them as long as the witnesses vouch
+    /// for the lease; drop: release them; keep: keep them without fencing
     #[arg(long, env = "HOLDFAST_LEASE_WITHOUT_QUORUM", value_name = "POLICY", default_value = "witnesses")]
     #[arg(value_parser = ["witnesses", "drop", "keep"], requires = "egress_gateway")]
     lease_without_quorum: String,
@@ -134,7 +134,7 @@ struct GatewayArgs {
     #[arg(long, env = "HOLDFAST_SOURCE_PORTS", value_name = "MODE", default_value = "block")]
     #[arg(value_parser = ["block", "keep"], requires = "egress_gateway")]
     source_ports: String,
-    /// How long the Node keeps its Egress IPs while the agent restarts, up to 10m and capped by the controller's
+    /// How long the Node keeps its egress IPs while the agent restarts, up to 10m and capped by the controller's
     /// --egress-restart-lease. With 0s, a stopping agent releases them
     #[arg(long, env = "HOLDFAST_RESTART_LEASE", value_name = "DURATION", default_value = "60s")]
     #[arg(value_parser = restart_lease, requires = "egress_gateway")]
@@ -240,7 +240,7 @@ fn add_wait(text: &str) -> Result<Duration, &'static str> {
     allowed.map(Duration::from_millis).ok_or("expected a duration from 5s to 3m")
 }
 
-/// Runs the agent until a signal stops it, or until it cannot go on.
+/// Runs the agent until a signal or a fatal error stops it.
 pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     logging::start(args.log_format, &args.log_level)?;
     if args.gateway.cleanup {

@@ -19,7 +19,7 @@ pub enum Failure {
     /// The ledger or Kubernetes refused a request.
     #[error("{}", escape::line(.0))]
     Refused(String),
-    /// The same, with several reasons.
+    /// Several requests were refused.
     #[error("{}", lines(.0))]
     Refusals(Vec<String>),
     /// Manifests that cannot be read: nothing of them was applied.

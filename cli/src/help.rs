@@ -31,7 +31,7 @@ Start here:
 Run `holdfast COMMAND --help` for details. If the binary is also in your PATH as kubectl-holdfast, it works as a \
 kubectl plugin, which implies --kubernetes unless --endpoints is given.";
 
-/// What all subcommands have in common. It ends the long help.
+/// The conventions of all subcommands. They end the long help.
 const CONVENTIONS: &str = "\
 Results go to standard output, and warnings and errors to standard error. With -o json or -o yaml, results are the \
 gRPC messages of api/proto in the protobuf JSON mapping, except that 64-bit integers are numbers (capped at 2^53 - 1) \

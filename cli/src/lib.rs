@@ -6,7 +6,7 @@
 //! | `dev` | three replicas in one process |
 //! | `certs` | the CA and the certificates |
 //! | `agent` | the flags of the node agent |
-//! | `line` | what holds for all flags and variables, and tips for usage errors |
+//! | `line` | rules for all flags and variables, and tips for usage errors |
 //! | `help` | the top-level help, with subcommands grouped by task |
 //! | `plugin` | the binary as `kubectl holdfast` |
 //! | `failure` | errors and exit codes |
@@ -41,7 +41,7 @@ enum Verb {
     Serve(Box<config::Flags>),
     /// Run the node agent for CNI IPAM and the Egress gateway
     ///
-    /// The agent serves the holdfast-ipam CNI plugin and, with --egress-gateway, hosts Egress IPs. Every option except
+    /// The agent serves the holdfast-ipam CNI plugin and, with --egress-gateway, hosts egress IPs. Every option except
     /// --cleanup can also be set as an environment variable.
     Agent(Box<agent::AgentArgs>),
     /// Run a local three-replica controller on manifest files
@@ -127,6 +127,6 @@ fn ended(result: Result<(), Failure>) -> ExitCode {
 }
 
 #[test]
-fn the_command_line_makes_sense() {
+fn the_clap_definition_is_valid() {
     Holdfast::command().debug_assert();
 }

@@ -7,7 +7,7 @@ use clap::builder::StyledStr;
 
 /// The name of the file that kubectl runs for `kubectl holdfast`.
 const FILE: &str = "kubectl-holdfast";
-/// What users type.
+/// The plugin's command name.
 const TYPED: &str = "kubectl holdfast";
 
 /// The examples of the plugin's top-level help.
@@ -27,7 +27,7 @@ pub fn is_plugin() -> bool {
     started.is_some_and(|path| Path::new(&path).file_stem().is_some_and(|name| name == FILE))
 }
 
-/// The command as its user types it.
+/// The command name for messages: `holdfast` or `kubectl holdfast`.
 pub fn typed() -> &'static str {
     if is_plugin() { TYPED } else { "holdfast" }
 }

@@ -26,14 +26,13 @@ use crate::grpc::{Gateway, GatewayOptions, Kubernetes};
 use crate::kubeconfig::Kubeconfig;
 use crate::threads::Threads;
 
-/// How long one proposal may take.
 const PROPOSAL: Duration = Duration::from_secs(10);
 
-/// How many former holders of an address are read.
+/// The maximum number of history records that are searched for an address's previous holder.
 const HOLDERS: usize = 8;
 
-/// The threads of a bridge. There are more than most machines have cores, because making the status of a large pool keeps
-/// a thread for a tenth of a second, and a lost Node must not wait for that. So the kernel shares the cores among them.
+/// More threads than most machines have cores: building a large pool's status blocks a thread for about 100 ms, and the
+/// failover of a lost Node must not wait for that. The kernel time-slices the threads.
 const THREADS: usize = 8;
 
 /// A bridge that is ready to run.
@@ -50,7 +49,7 @@ pub struct Bridge {
 }
 
 impl Bridge {
-    /// A bridge to the API server of the current kubeconfig, or of the cluster in which this Pod runs.
+    /// Creates a bridge to the API server of the current kubeconfig, or of the in-cluster config.
     pub async fn find(options: Options, gateway: Option<GatewayOptions>) -> Result<Bridge, Error> {
         let (threads, client) = (Threads::start("bridge", THREADS)?, Kubeconfig::default().client().await?);
         let token_client = Kubeconfig::default().client().await?;
@@ -59,7 +58,7 @@ impl Bridge {
         Ok(Bridge { threads, client, token_client, options, report: Arc::default(), pods: Arc::default(), gateway })
     }
 
-    /// What `holdfast status` shows of it.
+    /// A handle to the bridge's state, for the gRPC services and metrics.
     pub fn status(&self) -> Kubernetes {
         Kubernetes {
             mode: self.options.mode,
@@ -69,12 +68,12 @@ impl Bridge {
         }
     }
 
-    /// Who a token names, by the same API server.
+    /// A token authenticator that uses the same API server.
     pub fn tokens(&self) -> Tokens {
         Tokens::new(self.token_client.clone())
     }
 
-    /// Checks the tokens of Nodes with the keys of the same API server, which it keeps in a data directory.
+    /// A verifier of Node tokens. It caches the same API server's signing keys in the data directory.
     pub fn node_tokens(&self, data_dir: &Path) -> NodeTokens {
         NodeTokens::new(self.token_client.clone(), data_dir)
     }
@@ -87,7 +86,7 @@ impl Bridge {
     }
 }
 
-/// The traces of one entry, as the bridge sees them.
+/// Adds the bridge's spans to the traces of one log entry.
 #[derive(Debug)]
 struct OfEntry(Traces);
 
@@ -97,7 +96,7 @@ impl Trace for OfEntry {
     }
 }
 
-/// The ledger, by the replica in this process.
+/// The bridge's access to the ledger of the local replica.
 #[derive(Clone)]
 struct Here(Node);
 

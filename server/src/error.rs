@@ -9,7 +9,7 @@ pub enum Error {
     /// The replica has failed.
     #[error("{0}")]
     Replica(String),
-    /// The operating system refused something.
+    /// An operating system error.
     #[error("{0}")]
     Io(#[from] std::io::Error),
 }

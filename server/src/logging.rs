@@ -19,7 +19,7 @@ pub enum Format {
     Json,
 }
 
-/// Starts logging what `level` lets through: `info`, or directives such as `info,holdfast_raft=debug`.
+/// Initializes logging. `level` is `info`, or directives such as `info,holdfast_raft=debug`.
 pub fn start(format: Format, level: &str) -> Result<(), Error> {
     let filter = crate::log_level::filter(level)?;
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Records);

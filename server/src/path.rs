@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// Why a text is not meant as the path that it spells. Each message says what is allowed.
+/// Why a path is probably a mistake. Each message says what is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadPath {
     /// It would stand for the working directory.
@@ -19,7 +19,7 @@ pub enum BadPath {
     Stray,
 }
 
-/// Refuses a path that is almost certainly a mistake. One that exists is taken, whatever its name.
+/// Rejects a path that is almost certainly a mistake. An existing path is accepted, whatever its name.
 pub fn checked(path: PathBuf) -> Result<PathBuf, BadPath> {
     match mistake(&path) {
         Some(mistake) if path.symlink_metadata().is_err() => Err(mistake),

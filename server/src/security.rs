@@ -14,7 +14,7 @@ use crate::auth::{Bindings, Guard};
 use crate::error::Error;
 use crate::grpc::Security;
 
-/// How often files are looked at for changes. Kubernetes itself takes a minute to update those of a Secret.
+/// How often the files are checked for changes. Kubernetes itself takes a minute to update those of a Secret.
 const REFRESH: Duration = Duration::from_secs(2);
 
 /// The configuration of TLS and roles.
@@ -22,11 +22,11 @@ const REFRESH: Duration = Duration::from_secs(2);
 pub struct SecurityConfig {
     /// The certificate and key of this replica.
     pub own: KeyPairFiles,
-    /// The authorities of replicas and clients.
+    /// The CA bundle that verifies replicas and clients.
     pub authorities: PathBuf,
     /// The organization (O) in the replicas' certificates.
     pub replicas: String,
-    /// The file of roles, if there is one.
+    /// The role bindings file, if any.
     pub roles: Option<PathBuf>,
     /// The address at which others reach this replica.
     pub advertise: String,
@@ -40,7 +40,7 @@ impl SecurityConfig {
         let files = CredentialFiles { authorities: self.authorities.clone(), own: Some(self.own.clone()) };
         let credentials = Credentials::read(files).map_err(|error| Error::Config(error.to_string()))?;
         let faults = self.faults(&credentials);
-        // No peer can ever accept these. The others may pass with time, and the files are reloaded.
+        // No peer can ever accept these faults. The others may resolve with time, and the files are reloaded.
         let fatal = faults.iter().find(|fault| self.has_peers && !matches!(fault, CertificateFault::Unverified(_)));
         if let Some(fault) = fatal {
             return Err(Error::Config(format!("cert-file: {}: {fault}", self.own.certificate.display())));
@@ -50,7 +50,7 @@ impl SecurityConfig {
         Ok(Security { credentials: Arc::new(credentials), guard: Arc::new(guard) })
     }
 
-    /// Logs and returns what is wrong with this replica's certificate.
+    /// Logs and returns the faults of this replica's certificate.
     fn faults(&self, credentials: &Credentials) -> Vec<CertificateFault> {
         let faults = credentials.faults_as_replica(&self.advertise, &self.replicas);
         for fault in &faults {
@@ -64,8 +64,8 @@ impl SecurityConfig {
         read.map(Option::unwrap_or_default).map_err(|error| Error::Config(error.to_string()))
     }
 
-    /// Reads the files and the keys of tokens again whenever they change, until the future is dropped. After an error,
-    /// what was read before stays in use.
+    /// Reloads the files and the token signing keys when they change, until the future is dropped. After an error, the
+    /// previous ones stay in use.
     pub async fn refresh(self, security: Security) {
         let keys = async {
             if let Some(node_tokens) = &security.guard.node_tokens {
@@ -81,7 +81,7 @@ impl SecurityConfig {
         loop {
             ticks.tick().await;
             let (config, security) = (self.clone(), security.clone());
-            // A panic ends one look at the files, and the next follows.
+            // A panic ends only this reload.
             drop(tokio::task::spawn_blocking(move || config.refresh_once(&security)).await);
         }
     }
@@ -108,7 +108,7 @@ impl SecurityConfig {
     }
 }
 
-/// TLS over `below` to the other replicas. Their certificates must have the same organization as this one's.
+/// Wraps the connections of `below` in TLS. The peers' certificates must have the same organization as this replica's.
 pub fn to_replicas(security: &Security, below: Connect) -> Connect {
     let security = security.clone();
     Connect::new(move |address| {

@@ -24,14 +24,14 @@ use crate::security::to_replicas;
 use crate::traces::Exporter;
 use crate::version::COMMIT;
 
-/// How long handing over and finishing what is in flight may take.
+/// The timeout for transferring leadership and finishing in-flight proposals.
 const SHUTDOWN: Duration = Duration::from_secs(12);
 // Together with the server's grace period, this must stay below the 30 s after which Kubernetes kills a Pod.
 const _: () = assert!(SHUTDOWN.as_secs() + grpc::GRACE.as_secs() <= 20);
-/// How long one attempt at the settings may take.
+/// The timeout of one attempt to become ready or to apply the initial settings.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
-/// Runs a replica until a signal stops it, or until it cannot go on.
+/// Runs a replica until a signal or a fatal error stops it.
 pub async fn run(flags: Flags) -> Result<(), Error> {
     let config = Config::load(flags)?;
     logging::start(config.log_format, &config.log_level)?;
@@ -106,7 +106,7 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
         error!(why, "fatal error; stopping this replica");
         return Err(Error::Replica(why));
     }
-    // The server ends last: the other replicas must reach this one while it hands over its lead.
+    // The server stops last: the other replicas must reach this one while it transfers leadership.
     node.shutdown(Instant::now() + SHUTDOWN).await;
     stop.send_replace(true);
     drop(serving.await);
@@ -114,7 +114,7 @@ pub async fn run(flags: Flags) -> Result<(), Error> {
     Ok(())
 }
 
-/// Serves metrics and health, if a listener was configured. A replica goes on without them.
+/// Serves metrics and health probes, if a listener is configured. The replica keeps running if this fails.
 async fn serve_metrics(observed: Observed, listener: Option<TcpListener>) {
     if let Some(listener) = listener
         && let Err(failed) = observed.serve(listener).await
@@ -123,8 +123,8 @@ async fn serve_metrics(observed: Observed, listener: Option<TcpListener>) {
     }
 }
 
-/// Runs the bridge, if there is one. It returns only if the API server lacks what its mode needs and the controller has
-/// never adopted.
+/// Runs the bridge, if there is one. It returns only if the API server lacks what its mode needs and the existing
+/// allocations were never imported.
 async fn run_bridge(node: Node, bridge: Option<Bridge>) -> Unfit {
     match bridge {
         Some(bridge) => bridge.run(node).await,
@@ -132,19 +132,19 @@ async fn run_bridge(node: Node, bridge: Option<Bridge>) -> Unfit {
     }
 }
 
-/// The signals that ask a process to stop.
+/// The shutdown signals, SIGTERM and SIGINT.
 pub struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
 }
 
 impl Signals {
-    /// Listens from now on.
+    /// Installs the signal handlers.
     pub fn listen() -> Result<Signals, Error> {
         Ok(Signals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
-    /// Resolves with the signal's name when one comes.
+    /// Waits for a signal, and returns its name.
     pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
@@ -168,8 +168,7 @@ async fn seed_when_ready(node: Node, name: String, seed: Seed) {
     }
 }
 
-/// Gives a newly formed cluster the settings of the flags. In a cluster that was formed before, logs whether its
-/// settings differ.
+/// Applies the initial settings to a newly bootstrapped cluster. In an existing cluster, warns if its settings differ.
 async fn seed_settings(node: Node, seed: Seed) {
     let mut revision = node.subscribe();
     let mut leadership = node.leadership();

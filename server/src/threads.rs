@@ -10,10 +10,10 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
 
-/// The longest time for which none of these threads looks at the network and the timers.
+/// The longest time for which none of these threads polls the network and the timers.
 const UNATTENDED_MAX: Duration = Duration::from_millis(20);
 
-/// They end when this is dropped.
+/// A dedicated tokio runtime. It shuts down when this is dropped.
 pub struct Threads(Option<Runtime>);
 
 impl Threads {

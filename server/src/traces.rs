@@ -20,14 +20,14 @@ use parking_lot::Mutex;
 use tonic::Code;
 use tonic::service::Routes;
 
-/// Calls whose paths begin so are traced by themselves. Others, such as heartbeats, only continue their caller's trace.
+/// RPCs with these path prefixes start a trace. Others, such as heartbeats, only continue their caller's trace.
 const TRACED: [&str; 4] =
     ["/holdfast.v1.Ledger/", "/holdfast.v1.Cluster/", "/holdfast.v1.Agent/Attach", "/holdfast.v1.Agent/Detach"];
 /// The header that names the caller's span, by W3C Trace Context.
 const PARENT: &str = "traceparent";
-/// How long a process that ends waits for the collector.
+/// How long an exiting process waits for the collector.
 const LAST_EXPORT: Duration = Duration::from_secs(1);
-/// The least time between two warnings about failed exports.
+/// The minimum interval between two warnings about failed exports.
 const WARN_EVERY: Duration = Duration::from_mins(5);
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
@@ -83,7 +83,7 @@ impl trace::SpanExporter for Logged {
     }
 }
 
-/// These routes with a span for each call, or as they are if no exporter was started.
+/// Adds a span to each RPC, if an exporter was started.
 pub(crate) fn traced(routes: Routes) -> Routes {
     if IS_ON.load(Ordering::Acquire) {
         Routes::from(routes.into_axum_router().layer(middleware::from_fn(in_span)))
@@ -103,7 +103,7 @@ async fn in_span(request: Request, next: Next) -> Response {
     response
 }
 
-/// Begins the span of a call, if it gets one.
+/// Starts the span of an RPC, if it is traced.
 fn begin(request: &Request) -> Option<opentelemetry::Context> {
     let (path, headers) = (request.uri().path(), request.headers());
     if !headers.contains_key(PARENT) && !TRACED.iter().any(|start| path.starts_with(start)) {

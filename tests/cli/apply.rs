@@ -126,7 +126,7 @@ fn an_export_can_be_applied_again() {
 }
 
 #[test]
-fn what_is_probably_a_slip_gets_a_warning() {
+fn a_probable_mistake_gets_a_warning() {
     let dev = Dev::start(&examples());
     let annotated =
         |text: &str, annotations: &str| text.replace("}\nspec", &format!(", annotations: {{{annotations}}}}}\nspec"));

@@ -72,7 +72,7 @@ fn restore(file: &std::path::Path, data_dir: &std::path::Path, name: &str) -> Ra
 }
 
 #[test]
-fn a_slip_in_a_path_deletes_and_moves_nothing() {
+fn a_mistyped_path_deletes_and_moves_nothing() {
     let (mut group, directory) = (LocalCluster::start(1, &[]), tempfile::tempdir().expect("a directory"));
     let (backup, leftover) = (directory.path().join("backup"), directory.path().join(".holdfast-partial-killed"));
     fs::write(&leftover, "a part").expect("writes");
@@ -110,7 +110,7 @@ fn a_slip_in_a_path_deletes_and_moves_nothing() {
 }
 
 #[test]
-fn of_replicas_that_were_all_restored_the_first_to_start_serves() {
+fn if_all_replicas_were_restored_the_first_to_start_serves() {
     let (mut group, directory) = (LocalCluster::start(3, &[]), tempfile::tempdir().expect("a directory"));
     let backup = directory.path().join("backup");
     group.holdfast(&["snapshot", "save", backup.to_str().expect("text")]).expect(0);

@@ -32,7 +32,7 @@ fn the_examples_show_blocks_waits_and_egresses_without_a_node() {
 
 /// Three replicas stop at the end. That is no error, and none is logged.
 #[test]
-fn it_ends_without_an_error_in_the_log() {
+fn dev_once_exits_without_logging_an_error() {
     // openraft's own lines are off by default, because it calls every slow answer an error.
     for args in [&[][..], &["--log-level", "info,openraft=off"]] {
         let ran = dev_once(args).expect(0);
@@ -74,7 +74,7 @@ fn json_is_what_kubernetes_will_hold_sorted_by_kind_and_name() {
 }
 
 #[test]
-fn yaml_reads_as_the_same_objects_and_applies_again() {
+fn yaml_output_has_the_same_objects_and_can_be_reapplied() {
     let json = dev_once(&["-o", "json"]).expect(0).json();
     let yaml = dev_once(&["-o", "yaml"]).expect(0).out;
     let read: Value = serde_saphyr::from_str(&yaml).expect("is YAML");

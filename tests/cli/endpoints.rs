@@ -28,7 +28,7 @@ async fn endpoints_of_two_clusters_are_refused_even_if_one_comes_late() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_passes_a_first_endpoint_that_hangs_even_if_it_led() {
+async fn a_write_skips_a_hung_first_endpoint_even_if_it_was_the_leader() {
     let group = LocalCluster::start(3, &[]);
     let leader = group.leader();
     let mut endpoints = group.endpoints.clone();

@@ -10,7 +10,7 @@ fn assert_text(text: &str) {
 }
 
 #[test]
-fn names_kinds_and_keys_of_manifests_stay_text() {
+fn control_characters_in_manifests_are_escaped() {
     const ODD: &str = "x\u{1b}[31m\u{9b}\u{202e}\r\nforged";
     let (directory, nobody) = (tempfile::tempdir().expect("a directory"), free_addresses(1).remove(0));
     let object = |kind: &str, metadata: Value| json!({"apiVersion": "v1", "kind": kind, "metadata": metadata});
@@ -29,7 +29,7 @@ fn names_kinds_and_keys_of_manifests_stay_text() {
 }
 
 #[tokio::test]
-async fn a_name_in_the_ledger_stays_text_and_keeps_its_value_for_programs() {
+async fn a_name_in_the_ledger_is_escaped_in_text_and_preserved_in_json() {
     // The API refuses control characters, but this one only reverses the text after it.
     const ODD: &str = "a\u{202e}b";
     let (directory, addresses) = (tempfile::tempdir().expect("a directory"), free_addresses(2));

@@ -98,7 +98,7 @@ fn a_write_without_an_answer_exits_with_4() {
 }
 
 #[test]
-fn one_dead_endpoint_of_three_goes_unnoticed() {
+fn one_dead_endpoint_of_three_is_skipped() {
     let dev = Dev::start(&examples());
     let dead = free_addresses(1).remove(0);
     for at in 0..3 {

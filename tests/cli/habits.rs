@@ -3,7 +3,7 @@
 use holdfast_test_support::{Dev, examples};
 
 #[test]
-fn a_habit_works_or_leads_to_what_does() {
+fn kubectl_and_etcdctl_syntax_works_or_gets_a_tip() {
     let dev = Dev::start(&examples());
     let holdfast = |line: &str| dev.holdfast(&line.split(' ').collect::<Vec<_>>());
     let grants = holdfast("grant list").expect(0).out;

@@ -37,7 +37,7 @@ fn every_verb_has_help_and_is_documented() {
 
 /// Whoever copies an example of the plugin's help must get what it says.
 #[test]
-fn the_plugin_of_kubectl_names_itself_as_it_is_called() {
+fn the_kubectl_plugin_uses_its_own_name_in_help() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let plugin = directory.path().join("kubectl-holdfast");
     std::os::unix::fs::symlink(holdfast_test_support::binary(), &plugin).expect("a link");

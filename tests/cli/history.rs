@@ -3,7 +3,7 @@
 use holdfast_test_support::{Dev, examples};
 
 #[test]
-fn who_had_an_address_at_a_time() {
+fn history_finds_the_holder_of_an_address_at_a_given_time() {
     let dev = Dev::start(&examples());
     for words in ["grant first --pool pods-v4 --address 10.20.0.30", "release first"] {
         dev.holdfast(&words.split(' ').collect::<Vec<_>>()).expect(0);

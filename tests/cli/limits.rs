@@ -156,7 +156,7 @@ fn declare_sized(row: &str, size: usize) -> Vec<Declaration> {
 }
 
 #[tokio::test]
-async fn manifests_and_grpc_take_the_maximum_and_no_more() {
+async fn manifests_and_grpc_accept_the_maximum_and_no_more() {
     let cluster = LocalCluster::start(1, &[]);
     let client = Client::new(&cluster.endpoints).expect("endpoints");
     let rows = PAGE.split("## API and CLI").next().expect("a beginning").lines();

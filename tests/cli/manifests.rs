@@ -14,7 +14,7 @@ spec:
 ";
 
 #[test]
-fn dev_ends_with_one_and_names_the_mistake() {
+fn dev_exits_with_1_and_names_the_error() {
     let bad = manifests(&format!("{POOL}---{}", POOL.replace("fresh", "other").replace("10.77.0.20", "10.77.0.2000")));
     let ran = run(command().arg("dev").arg(bad.path())).expect(1);
     for text in

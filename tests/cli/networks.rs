@@ -192,7 +192,7 @@ fn an_import_reads_every_form_of_a_range() {
 }
 
 #[test]
-fn what_a_new_pod_would_get_differently_is_a_conflict() {
+fn a_config_that_would_change_for_new_pods_is_a_conflict() {
     for (key, value, why) in [
         ("ipRanges", json!([{"range": "10.0.1.0/24"}]), "several IPs of one family"),
         ("configuration_path", json!("/etc/flat.conf"), "--flat-file"),

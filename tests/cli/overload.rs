@@ -55,7 +55,7 @@ async fn heartbeats_back_off_but_a_starting_pod_does_not() {
 }
 
 #[tokio::test]
-async fn a_borrowed_connection_outlasts_a_new_token_and_ends_with_its_loan() {
+async fn a_borrowed_connection_survives_token_rotation_and_closes_when_released() {
     let [own, lender] = ["by its own", "by the lender"].map(|name| {
         let connect = Connect::new(move |_| Box::pin(async move { Err(io::Error::other(name)) }));
         client(&Access { connect, ..Access::default() })

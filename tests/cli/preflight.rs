@@ -224,7 +224,7 @@ fn an_account_that_may_not_read_storage_classes_gets_a_warning() {
 }
 
 #[test]
-fn only_the_gateway_asks_for_the_crd_of_bgp_policies() {
+fn only_the_gateway_requires_the_bgp_policy_crd() {
     let texts = ["definition bgppolicies.crd.antrea.io", "all 6 required RBAC permissions are granted"];
     Cluster::new().expect("--egress-gateway", 0, &texts);
     assert!(!Cluster::new().run("--helm", |_| ()).expect(0).out.contains("bgppolicies"));

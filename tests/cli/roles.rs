@@ -48,7 +48,7 @@ async fn may(channel: &Channel, path: &str) -> bool {
 }
 
 #[tokio::test]
-async fn each_call_is_for_its_role_and_the_higher_ones() {
+async fn each_rpc_is_allowed_for_its_role_and_higher_ones() {
     let secured = Secured::start(&[
         "stranger=somebody",
         "node=holdfast:nodes",
@@ -107,7 +107,7 @@ async fn each_call_is_for_its_role_and_the_higher_ones() {
 }
 
 #[test]
-fn the_command_line_says_what_a_certificate_may_not_do() {
+fn the_cli_reports_the_permission_that_a_certificate_lacks() {
     let secured = Secured::start(&["operator=holdfast:operators"]);
     secured.holdfast("operator", &["settings", "get"]).expect(0);
     let refused = secured.holdfast("operator", &["settings", "set", "--policy", "spread"]).expect(1);
@@ -124,7 +124,7 @@ fn the_command_line_says_what_a_certificate_may_not_do() {
 }
 
 #[test]
-fn roles_follow_their_file_and_changes_are_logged_with_their_author() {
+fn roles_are_reloaded_and_changes_are_audited_with_their_author() {
     let mut secured = Secured::start_with(&["alice=staff"], Some("viewer: {users: [alice]}"));
     let pools = manifests(
         "{apiVersion: crd.antrea.io/v1beta1, kind: IPPool, metadata: {name: p}, spec: {ipRanges: [{cidr: 10.0.0.0/29}], \

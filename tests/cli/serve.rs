@@ -8,7 +8,7 @@ use holdfast_test_support::{LocalCluster, command, free_addresses, http_get, htt
 const PATIENCE: Duration = Duration::from_mins(1);
 
 #[test]
-fn a_replica_that_is_asked_to_stop_hands_over_and_ends_with_zero() {
+fn a_stopping_replica_transfers_leadership_and_exits_with_0() {
     let mut group = LocalCluster::start(3, &["--policy", "spread"]);
     // The first leader writes the settings into the ledger, which may take a moment.
     let deadline = Instant::now() + PATIENCE;
@@ -63,7 +63,7 @@ fn acknowledged_writes_survive_a_killed_leader_and_a_lost_directory() {
 }
 
 #[test]
-fn a_line_about_a_change_carries_its_index_and_revision() {
+fn the_log_line_of_a_change_has_its_index_and_revision() {
     let mut group = LocalCluster::start(3, &["--log-level", "info,holdfast_raft=debug"]);
     let pool = holdfast_test_support::manifests(
         "apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: p}\nspec:\n  \

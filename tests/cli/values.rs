@@ -7,7 +7,7 @@ use holdfast_api::host::{BadHost, EndpointUrl, HostPort};
 use holdfast_test_support::{Process, command, free_addresses, run};
 
 #[test]
-fn an_address_is_one_that_others_can_connect_to() {
+fn a_replica_address_must_be_dialable() {
     for text in ["10.0.0.1:7601", "[fd00::1]:7601", "[fe80::1%2]:1", "Holdfast-0.peers.svc.:7601", "my_host:1"] {
         assert_eq!(HostPort::dialable(&format!(" {text}\n")).map(|it| it.to_string()).as_deref(), Ok(text));
     }
@@ -84,7 +84,7 @@ fn a_wrong_value_is_named_and_nothing_is_created() {
 }
 
 #[test]
-fn a_replica_takes_each_form_of_a_duration() {
+fn a_replica_accepts_every_duration_format() {
     let lease = |text: &str| {
         let line = format!(
             "holdfast serve --name=a --data-dir=d --kubernetes --egress-gateway=on --egress-restart-lease={text}"

@@ -4,7 +4,7 @@ use holdfast_test_support::{Dev, examples};
 use serde_json::Value;
 
 #[test]
-fn every_answer_for_programs_has_its_fields() {
+fn every_json_output_has_its_fields() {
     let dev = Dev::start(&examples());
     let cases: [(&[&str], &[&str]); 16] = [
         (&["pool", "list"], &["/header/revision", "/header/servedBy", "/items/0/largestFreeRun"]),
@@ -46,7 +46,7 @@ fn every_answer_for_programs_has_its_fields() {
 }
 
 #[test]
-fn the_status_and_the_pictures_fit_one_screen() {
+fn the_status_and_the_charts_fit_one_screen() {
     let dev = Dev::start(&examples());
     let status = dev.holdfast(&["status"]).expect(0);
     for start in ["members: ", "pools nearly full: none", "waiting: 1 reservation (for up to "] {
@@ -64,7 +64,7 @@ fn the_status_and_the_pictures_fit_one_screen() {
 }
 
 #[test]
-fn explain_tells_numbers_and_nodes() {
+fn explain_shows_counts_and_nodes() {
     let dev = Dev::start(&examples());
     let redis = dev.holdfast(&["explain", "reservation", "cache/redis"]).expect(0).out;
     assert!(redis.contains("12 needed, 16 free, largest free run 8"), "{redis}");
@@ -164,7 +164,7 @@ fn a_pinned_egress_stays_through_a_rebalance_and_settings_are_changed() {
 }
 
 #[test]
-fn a_stale_read_says_so() {
+fn a_stale_read_reports_its_staleness() {
     let dev = Dev::start(&examples());
     let ran = dev.holdfast(&["pool", "list", "--stale"]).expect(0);
     assert!(ran.err.contains("stale by"), "{ran:#?}");

@@ -36,7 +36,7 @@ impl Bench {
         self.measure(sh, name, &self.args)
     }
 
-    /// A benchmark that fails does not cost the rows of the others.
+    /// If a benchmark fails, the rows of the others are still printed.
     fn print_table(&self, sh: &Shell) -> Result<()> {
         ensure!(self.args.is_empty(), "`{}`: name the benchmark before its arguments", self.args.join(" "));
         self.prepare(sh, &TABLE)?;
@@ -84,7 +84,7 @@ impl Bench {
     }
 }
 
-/// Runs every step of `fleet` with 20 agents on the debug build. Its figures are not judged.
+/// Runs every step of `fleet` with 20 agents on the debug build. Its figures are not checked.
 pub fn try_fleet(sh: &Shell) -> Result<()> {
     Ok(cmd!(sh, "cargo test --workspace --locked --bench fleet -- --quick --alone --nodes 20").run()?)
 }

@@ -69,7 +69,7 @@ pub fn is_of_cargo_run(variable: &str) -> bool {
     variable.starts_with("CARGO_PKG_") || variable.starts_with("CARGO_MANIFEST_")
 }
 
-/// Replaces this process by itself, without these variables. Removing them in place would be `unsafe`.
+/// Re-executes this process without these variables. Removing them in place would be `unsafe`.
 pub fn exec_without(variables: &[String]) -> Result<()> {
     let mut again = Command::new(std::env::current_exe()?);
     for variable in variables {

@@ -23,7 +23,7 @@ pub struct Dist {
     binaries: Option<PathBuf>,
 }
 
-/// Where the files are written.
+/// The output directory.
 pub fn directory() -> PathBuf {
     build::target().join("artifacts")
 }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Result, bail};
 use xshell::{Shell, cmd};
 
-/// Something that only the machine's owner can provide.
+/// A requirement that only the machine's owner can install or grant.
 #[derive(Clone, Copy)]
 pub enum Prerequisite {
     /// Permission to mount file systems and to create namespaces.

@@ -12,21 +12,19 @@ use super::bundle::{AUTHORITIES, AUTHORITY, CERTIFICATE, FORMER, Files, KEY, NEX
 use super::issued::Issued;
 use crate::failure::Failure;
 
-/// The lifetime of a CA.
 const LIFE: Duration = Duration::days(3_650);
-/// The lifetime of a leaf certificate.
 const LIFE_OF_ISSUED: Duration = Duration::days(365);
 /// Clocks may differ by this much.
 const SKEW: Duration = Duration::minutes(10);
-/// How long everybody has to read new certificates. Kubernetes needs up to two minutes to update the
-/// files of a Secret, and replicas look at them every two seconds.
+/// The time for new certificates to reach everybody. Kubernetes needs up to two minutes to update the files of a
+/// Secret, and replicas check them every two seconds.
 const SPREAD: Duration = Duration::hours(1);
 
 /// The current CA and, during a rotation, the next or the previous one.
 pub struct Authority {
     current: Option<Pair>,
     next: Option<Pair>,
-    /// The certificate of the one before, in PEM form.
+    /// The previous CA's certificate, in PEM form.
     former: Option<String>,
 }
 
@@ -59,7 +57,6 @@ impl Pair {
 }
 
 impl Authority {
-    /// Reads what the store has of it.
     pub fn of(files: Option<Files>) -> Result<Authority, Failure> {
         let mut files = files.unwrap_or_default();
         let mut pair = |certificate: &str, key: &str| match (files.remove(certificate), files.remove(key)) {
@@ -107,7 +104,6 @@ impl Authority {
         Ok(said)
     }
 
-    /// Everything that the store keeps of it.
     pub fn files(&self) -> Files {
         let mut files = Files::from([(AUTHORITIES.to_owned(), self.trusted())]);
         let pairs = [(&self.current, CERTIFICATE, KEY), (&self.next, NEXT_CERTIFICATE, NEXT_KEY)];
@@ -127,7 +123,7 @@ impl Authority {
         pairs.chain(self.former.as_deref()).collect()
     }
 
-    /// The files of a certificate, and why they are new. `None` if the existing ones are still right.
+    /// Returns a certificate's new files and the reason for them, or `None` if the existing ones are up to date.
     pub fn renewed(
         &self,
         wanted: &Wanted,
@@ -159,7 +155,6 @@ impl Authority {
     }
 }
 
-/// Whether everybody has had the time to read a certificate.
 fn has_spread(issued: &Issued, now: OffsetDateTime) -> bool {
     issued.from + SKEW + SPREAD <= now
 }
@@ -212,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_authority_is_trusted_before_it_issues_anything_and_the_former_one_until_nobody_needs_it() {
+    fn rotation_trusts_the_next_ca_before_it_issues_and_the_previous_one_until_it_is_unused() {
         let now = OffsetDateTime::now_utc();
         let mut authority = Authority::of(None).expect("nothing is there");
         authority.advance(now, false, &[]).expect("is made");

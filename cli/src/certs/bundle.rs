@@ -24,7 +24,7 @@ pub const SECRETS: &str = "holdfast-";
 /// The ConfigMap that publishes the CA bundle under the key [`AUTHORITIES`].
 pub const PUBLIC: &str = "holdfast-ca.crt";
 
-/// The authority's name in the store.
+/// The CA's name in the store.
 pub const AUTHORITY: &str = "ca";
 /// The name of the cluster token in the store, and of its only file.
 pub const CLUSTER_TOKEN: (&str, &str) = ("cluster-token", "token");
@@ -34,7 +34,7 @@ pub const CLUSTER_TOKEN: (&str, &str) = ("cluster-token", "token");
 pub struct Wanted {
     /// Its name in the store, and its CN.
     pub name: String,
-    /// The organization that it names. rcgen 0.14 keeps only one (`DistinguishedName::push`).
+    /// Its organization (O). rcgen 0.14 keeps only one (`DistinguishedName::push`).
     pub organization: String,
     /// The subject alternative names. A client has none.
     pub hosts: Vec<String>,
@@ -63,7 +63,7 @@ impl Wanted {
         if let Some(host) = hosts.iter().find(|host| !is_host(host)) {
             return Err(BadSubject::Host(host.clone()));
         }
-        // Probes and people on the same machine reach it by these.
+        // Probes and local clients use these.
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
         Ok(Wanted { name, organization: String::new(), hosts: hosts.into_iter().chain(local).collect() })
     }
@@ -75,7 +75,6 @@ impl Wanted {
         Ok(Wanted { name, organization, hosts: Vec::new() })
     }
 
-    /// The same for another organization.
     pub fn of(mut self, organization: &str) -> Wanted {
         organization.clone_into(&mut self.organization);
         self

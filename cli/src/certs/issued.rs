@@ -12,7 +12,7 @@ pub struct Issued {
     pub until: OffsetDateTime,
     /// The subject alternative names, sorted.
     pub hosts: Vec<String>,
-    /// The organizations that it names.
+    /// The subject's organizations (O).
     pub organizations: Vec<String>,
     /// The authority key identifier.
     pub authority: Option<Vec<u8>>,
@@ -47,7 +47,7 @@ impl Issued {
         Some(Issued { from, until, hosts, organizations, authority, key })
     }
 
-    /// Whether less than a third of its life is left.
+    /// Whether less than a third of its lifetime is left.
     pub fn is_due(&self, now: OffsetDateTime) -> bool {
         now + (self.until - self.from) / 3 > self.until
     }

@@ -58,7 +58,7 @@ pub struct CertsArgs {
     rotate_authority: bool,
 }
 
-/// Makes and renews certificates.
+/// Creates and renews certificates.
 pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     let mut names = BTreeSet::new();
     if let Some(Wanted { name, .. }) = args.replicas.iter().chain(&args.users).find(|it| !names.insert(&it.name)) {
@@ -83,7 +83,7 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     }
     let files: Vec<&Files> = all.iter().filter_map(|(_, existing)| existing.files.as_ref()).collect();
     let mut said = authority.advance(now, args.rotate_authority, &files)?;
-    // What replicas trust is written before the first certificate that needs it.
+    // The CA bundle is written before the first certificate that needs it.
     store.write(AUTHORITY, authority.files(), &former).await?;
     store.publish(&authority.trusted()).await?;
     // Replicas may start as soon as they have a certificate, so the token comes before that.

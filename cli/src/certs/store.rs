@@ -15,39 +15,36 @@ use serde_json::json;
 use super::bundle::{AUTHORITIES, CERTIFICATE, FORMER, Files, NEXT_CERTIFICATE, NEXT_KEY, PUBLIC, SECRETS};
 use crate::failure::Failure;
 
-/// No object has this version, so whoever writes with it creates the Secret or fails.
+/// No object has this `resourceVersion`, so a write with it creates the Secret or fails.
 const NO_VERSION: &str = "1";
-/// Who writes the Secrets, for server-side apply.
+/// The field manager for server-side apply.
 const MANAGER: &str = "holdfast-certs";
 
 /// Certificate storage: a directory, or Kubernetes Secrets.
 pub enum Store {
-    /// Each in a directory of its own in this one.
+    /// One subdirectory for each bundle.
     Directory(PathBuf),
-    /// Each in a Secret of a Namespace.
+    /// One Secret for each bundle.
     Secrets {
-        /// The API server.
         client: Client,
-        /// The Namespace.
         namespace: String,
     },
 }
 
-/// What a store had of a name when it was read.
+/// A bundle as it was read from the store.
 pub struct Kept {
-    /// `None` if there was nothing.
+    /// `None` if the bundle does not exist.
     pub files: Option<Files>,
-    /// The Secret's version. It is empty for a directory.
+    /// The Secret's `resourceVersion`. It is empty for a directory.
     version: String,
 }
 
 impl Store {
-    /// The Secrets of a Namespace.
     pub async fn secrets(kubeconfig: &Kubeconfig, namespace: String) -> Result<Store, Failure> {
         Ok(Store::Secrets { client: kubeconfig.client().await?, namespace })
     }
 
-    /// The files of this name.
+    /// Reads a bundle.
     pub async fn read(&self, name: &str) -> Result<Kept, Failure> {
         match self {
             Store::Directory(root) => Ok(Kept { files: read_directory(&root.join(name))?, version: String::new() }),
@@ -66,8 +63,8 @@ impl Store {
         }
     }
 
-    /// Replaces the files of this name. Fails if a Secret has changed since it was read, because another process renews
-    /// certificates, too.
+    /// Replaces a bundle. Fails if its Secret has changed since it was read, which means that another process is
+    /// renewing certificates.
     pub async fn write(&self, name: &str, files: Files, former: &Kept) -> Result<(), Failure> {
         match self {
             Store::Directory(root) => Ok(write_directory(&root.join(name), &files)?),
@@ -77,8 +74,8 @@ impl Store {
                 let of_type = if files.contains_key(CERTIFICATE) { "kubernetes.io/tls" } else { "Opaque" };
                 let data: BTreeMap<String, ByteString> =
                     files.into_iter().map(|(key, value)| (key, ByteString(value.into_bytes()))).collect();
-                // With server-side apply, the API server knows the name of what is created. So the right to create can
-                // be given for certain names only.
+                // With server-side apply, the request names the object that it creates. So RBAC can limit `create` to
+                // certain names.
                 let patch = Patch::Apply(json!({
                     "apiVersion": "v1", "kind": "Secret", "type": of_type,
                     "metadata": {"name": name, "resourceVersion": former.version}, "data": data,
@@ -101,7 +98,6 @@ impl Store {
     }
 }
 
-/// What the API server says of an object, or why it could not be asked.
 fn failed(kind: &str, name: &str, error: &kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) => Failure::Usage(format!("{kind} {name}: {}", status.message)),
@@ -125,7 +121,7 @@ fn read_directory(directory: &Path) -> Result<Option<Files>, Failure> {
     Ok(Some(files))
 }
 
-/// Writes each file whole or not at all. Only the owner can read what is not a certificate.
+/// Writes each file atomically. Only certificates are world-readable.
 fn write_directory(directory: &Path, files: &Files) -> std::io::Result<()> {
     std::fs::create_dir_all(directory)?;
     for (name, text) in files {
@@ -136,7 +132,7 @@ fn write_directory(directory: &Path, files: &Files) -> std::io::Result<()> {
         file.as_file().sync_all()?;
         file.persist(directory.join(name))?;
     }
-    // These end with a rotation. Any other file may be the user's.
+    // Remove the files of a finished rotation. Any other file may be the user's.
     let unwanted = [NEXT_CERTIFICATE, NEXT_KEY, FORMER].into_iter().filter(|name| !files.contains_key(*name));
     unwanted.map(|name| directory.join(name)).filter(|path| path.exists()).try_for_each(std::fs::remove_file)?;
     Ok(())

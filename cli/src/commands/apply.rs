@@ -76,7 +76,7 @@ impl Declared {
         Ok(declared)
     }
 
-    /// The objects of this source that the plan does not declare, with their UIDs, in the order of their deletion.
+    /// The objects of this source that the plan does not declare, with their UIDs, in deletion order.
     fn gone(&self, source: &Source, plan: &Plan) -> Vec<(ObjectId, Name)> {
         let of_source = |it: &v1::Declaration| it.source == source.to_string();
         let gone = self.objects.iter().filter(|(id, it)| of_source(it) && !plan.declared.contains_key(*id));

@@ -17,7 +17,7 @@ use super::port_forward;
 use crate::failure::Failure;
 use crate::plugin::is_plugin;
 
-/// Where a local controller listens by default; `holdfast dev` uses these if they are free.
+/// The default addresses of a local controller. `holdfast dev` uses these if they are free.
 pub const DEFAULT_ENDPOINTS: [&str; 3] = ["127.0.0.1:7601", "127.0.0.1:7602", "127.0.0.1:7603"];
 
 /// The endpoints variable. `--kubernetes` overrides it, so clap must not treat it as `--endpoints`.
@@ -87,7 +87,7 @@ impl Group {
         self.client_of(&self.endpoints)
     }
 
-    /// Each endpoint, with a client of it alone.
+    /// A separate client for each endpoint.
     pub fn each(&self) -> Result<Vec<(String, Client)>, ClientError> {
         self.endpoints.iter().map(|endpoint| Ok((endpoint.clone(), self.client_of([endpoint])?))).collect()
     }
@@ -103,9 +103,9 @@ impl ClientArguments {
         Ok(self.group().await?.client()?.surveyed().await?)
     }
 
-    /// The replicas, and how to reach them.
+    /// Resolves the replicas' endpoints and credentials.
     pub async fn group(&self) -> Result<Group, Failure> {
-        // A plugin of kubectl asks the cluster that kubectl asks.
+        // As a kubectl plugin, use kubectl's cluster.
         let implied = || is_plugin().then(|| GROUP.parse().expect("it has a name"));
         let in_kubernetes = self.kubernetes.clone().or_else(|| implied().filter(|_| self.endpoints.is_none()));
         let (endpoints, access) = match in_kubernetes {
@@ -174,7 +174,6 @@ impl ClientArguments {
         Ok(Access { credentials: credentials.map(Arc::new), token, ..Access::default() })
     }
 
-    /// Whether the output is a table.
     pub fn for_people(&self) -> bool {
         self.output == Format::Table
     }
@@ -185,7 +184,6 @@ impl ClientArguments {
 #[error("expected {}, above 0s", duration::ALLOWED)]
 pub struct BadDuration;
 
-/// Reads a duration above zero.
 pub fn span(text: &str) -> Result<Duration, BadDuration> {
     let millis = duration::parse(text).filter(|millis| *millis > 0);
     millis.map(Duration::from_millis).ok_or(BadDuration)
@@ -201,12 +199,11 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// The request's part of it.
     pub fn read(self) -> v1::Read {
         v1::Read { stale: self.stale, ..v1::Read::default() }
     }
 
-    /// Prints how old a stale answer may be.
+    /// Prints the staleness bound of a stale read.
     pub fn remark(self, header: &v1::Header) {
         if self.stale {
             let age = header.stale_by_ms.map_or("an unknown time".to_owned(), |age| format!("at most {age} ms"));

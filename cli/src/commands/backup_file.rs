@@ -1,4 +1,4 @@
-//! Where a backup is written to and read from: a file, a pipe, a device, or `-`.
+//! The sources and destinations of backups: a file, a pipe, a device, or `-`.
 
 use std::fs::{self, DirEntry, File, Metadata};
 use std::io::{self, IsTerminal};
@@ -10,13 +10,13 @@ use tempfile::NamedTempFile;
 
 use crate::failure::Failure;
 
-/// The most symbolic links in a row, as in Linux.
+/// The maximum length of a chain of symbolic links, as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// How the names of temporary files begin.
+/// The name prefix of temporary files.
 pub const PARTIAL: &str = ".holdfast-partial-";
 
-/// Where a backup goes. Nothing is written there before the whole backup is verified.
+/// The destination of a backup. Nothing is written to it before the whole backup is verified.
 pub enum Destination {
     /// A regular file, which is replaced atomically. Links are resolved, so that they stay.
     File(PathBuf),
@@ -27,7 +27,7 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// Finds out what a path is, and refuses what cannot take a backup.
+    /// Classifies a path. Rejects directories and terminals.
     pub fn of(path: &Path) -> Result<Destination, Failure> {
         let refused = |why: &str| Err(Failure::Usage(format!("{}: {why}", path.display())));
         let found = path.metadata().ok();
@@ -53,7 +53,7 @@ impl Destination {
         refused("too many levels of symbolic links")
     }
 
-    /// A file for the backup until it is verified. Only its owner may read it.
+    /// Creates a file that holds the backup until it is verified. Only its owner may read it.
     pub fn temporary(&self) -> io::Result<NamedTempFile> {
         match self {
             Destination::File(path) => create_partial(directory(path)).map_err(at(path)),
@@ -61,7 +61,7 @@ impl Destination {
         }
     }
 
-    /// Delivers a verified backup. A reader that goes away is an error.
+    /// Writes a verified backup to its destination. A closed pipe is an error.
     pub fn deliver(&self, backup: NamedTempFile) -> io::Result<()> {
         let send = |mut to: File| io::copy(&mut backup.reopen()?, &mut to).map(drop);
         match self {
@@ -85,7 +85,7 @@ pub fn stream(path: &Path) -> io::Result<Option<File>> {
     is_stream.then(|| File::open(path).map_err(at(path))).transpose()
 }
 
-/// Creates a temporary file, and removes those that a killed process has left in the directory: nobody has their lock.
+/// Creates a temporary file, and removes unlocked ones, which a killed process has left in the directory.
 pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {
     let is_partial = |it: &DirEntry| {
         it.file_name().to_string_lossy().starts_with(PARTIAL) && it.file_type().is_ok_and(|it| it.is_file())
@@ -101,7 +101,7 @@ pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {
     Ok(file)
 }
 
-/// A temporary file. A container with a read-only root can still write to `/dev/shm`.
+/// Creates a temporary file in `TMPDIR`, or in `/dev/shm`, which a container with a read-only root can still write.
 pub fn spool() -> io::Result<NamedTempFile> {
     create_partial(&std::env::temp_dir()).or_else(|error| {
         let advice = |_| io::Error::other(format!("{error}: set TMPDIR to a directory with room for the backup"));

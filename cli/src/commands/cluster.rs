@@ -18,7 +18,6 @@ use super::responses::Answers;
 use super::table::Table;
 use crate::failure::{Failure, lines};
 
-/// The pause before asking for the leader again, while there is none.
 const BETWEEN_QUESTIONS: Duration = Duration::from_millis(50);
 /// How long `status` waits for the other endpoints once one has answered. A hanging endpoint costs this much.
 const STATUS_GRACE: Duration = Duration::from_secs(3);
@@ -222,7 +221,6 @@ pub async fn leader(arguments: &ClientArguments, verb: LeaderVerb) -> Result<(),
     }
 }
 
-/// Waits until a leader is known.
 async fn elected(arguments: &ClientArguments, client: &Client) -> Result<String, Failure> {
     let deadline = Instant::now() + arguments.timeout;
     loop {

@@ -8,14 +8,14 @@ use holdfast_statemachine::{Range, address};
 
 use super::table::Table;
 
-/// The cells in a line of a map.
+/// The cells per line of a pool map.
 const LINE: u128 = 64;
-/// About the most cells of a map. Each range begins a line of its own.
+/// The approximate maximum of cells in a map. Each range begins a new line.
 const CELLS: u128 = 16 * LINE;
 /// The length of the longest bar.
 const BAR: u32 = 40;
 
-/// Where in a pool addresses are held. `held` is in ascending order.
+/// Draws a map of a pool's held addresses. `held` is in ascending order.
 pub fn pool_map(pool: &v1::Pool, held: &[IpAddr]) -> String {
     let ranges: Vec<Range> = pool.ranges.iter().filter_map(|text| range(text)).collect();
     let withheld: Vec<Range> = pool.withheld.iter().filter_map(|text| range(text)).collect();
@@ -55,7 +55,7 @@ fn range(text: &str) -> Option<Range> {
     Range::new(first.parse().ok()?, format!("{head}{last}").parse().ok()?)
 }
 
-/// A range in pieces of so many addresses. The last may have fewer.
+/// Splits a range into pieces of `size` addresses. The last may be shorter.
 fn pieces(range: Range, size: u128) -> impl Iterator<Item = Range> {
     (0..range.len().div_ceil(size)).filter_map(move |number| {
         let first = address::offset(range.first(), number * size)?;
@@ -75,7 +75,7 @@ fn cell(piece: Range, held: &[IpAddr], withheld: &[Range]) -> char {
     }
 }
 
-/// A bar for each Node: the Egress IPs that it hosts, and as much of its spare capacity as fits.
+/// A bar for each Node: the egress IPs that it hosts, and as much of its spare capacity as fits.
 pub fn node_load(nodes: &[v1::Node]) -> Table {
     let most = nodes.iter().map(|node| node.carried).fold(BAR, u32::max);
     let cells = |addresses: u32| (addresses.min(most) * BAR).div_ceil(most) as usize;
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn bars_have_the_scale_of_the_node_that_carries_most() {
+    fn bars_are_scaled_to_the_node_with_the_most_egress_ips() {
         let node = |carried, capacity| v1::Node { carried, capacity, ..v1::Node::default() };
         let text = node_load(&[node(80, 255), node(1, 6)]).to_string();
         let bars: Vec<_> = text.lines().skip(1).filter_map(|line| line.rsplit(' ').next()).collect();

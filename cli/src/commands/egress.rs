@@ -18,7 +18,7 @@ use crate::failure::Failure;
 /// See `holdfast egress --help`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum EgressVerb {
-    /// List Egress IPs with their Nodes, or the reason why they have none
+    /// List egress IPs with their Nodes, or the reason why they have none
     ///
     /// With the Egress gateway, the leader adds live state, so it must be among the endpoints. If it does not respond
     /// within 5s (1s with --stale), only the ledger's assignments are shown. In JSON, the live state is each address's
@@ -137,7 +137,7 @@ impl ListView for RealisedEgress {
     }
 }
 
-/// The Egresses that a request names, from all pages.
+/// Lists the matching Egresses from all pages.
 pub async fn fetch(client: &Client, request: v1::ListEgressesRequest, reading: Reading) -> Fetched<v1::Egress> {
     let page = async |read| {
         let answer = client.list_egresses(v1::ListEgressesRequest { read, ..request.clone() }).await?;
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_shows_what_is_realised_or_why_it_is_not() {
+    fn each_egress_ip_shows_its_hosting_node_or_why_it_has_none() {
         let decided = [("::1", "a", ""), ("::2", "a", ""), ("::3", "", "2 NoAgent"), ("::4", "a", "")];
         let decided = decided.map(|(address, node, why)| v1::EgressAddress {
             address: Some(address.into()),

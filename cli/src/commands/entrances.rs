@@ -16,7 +16,7 @@ struct Line {
     _verb: Verb,
 }
 
-/// Reads a text where an address is expected; fails with the reason if it is none.
+/// Parses a text at one place that expects an address. The error is the reason for rejecting it.
 type Entrance = Box<dyn Fn(&str) -> Result<(), String>>;
 
 fn line(words: &'static [&'static str]) -> (String, Entrance) {
@@ -117,7 +117,7 @@ fn entrances() -> Vec<(String, Entrance)> {
 }
 
 #[test]
-fn an_address_is_read_alike_at_every_entrance() {
+fn cli_grpc_and_manifests_accept_the_same_address_syntax() {
     for (name, entrance) in entrances() {
         assert_eq!(entrance("10.0.0.5"), Ok(()), "{name}");
         for (text, why) in [

@@ -13,9 +13,9 @@ use super::table::Table;
 use super::{gateway, list_view, pod_egress};
 use crate::failure::Failure;
 
-/// The kind of a Pod in the contract.
+/// The kind of a Pod in the gRPC API.
 const POD: &str = "Pod";
-/// The words for kinds, and the kinds as the contract names them.
+/// The CLI's names for kinds, and the gRPC API's.
 const KINDS: [(&str, &str); 10] = [
     ("address", "Address"),
     ("pool", "Pool"),
@@ -46,7 +46,7 @@ pub struct ExplainArgs {
     reading: Reading,
 }
 
-/// What the ledger says of one thing and, for a Pod, what the Egress gateway says.
+/// The ledger's explanation of an object and, for a Pod, the egress gateway's.
 struct Explained {
     ledger: v1::Explanation,
     egress: Option<v1::PodEgress>,
@@ -70,7 +70,7 @@ impl ToJson for Explained {
     }
 }
 
-/// Asks for everything that has a name; of one kind, unless `kind` is empty.
+/// Fetches the explanations of all objects with this name. An empty `kind` matches every kind.
 pub async fn fetch(
     client: &Client,
     what: &str,
@@ -81,7 +81,6 @@ pub async fn fetch(
     client.explain(v1::ExplainRequest { read: Some(reading.read()), what, kind }).await
 }
 
-/// One explanation, for people.
 pub fn text(it: &v1::Explanation) -> String {
     let mut text = holdfast_api::escape::line(&it.text);
     if !it.nodes.is_empty() {
@@ -97,7 +96,8 @@ pub fn text(it: &v1::Explanation) -> String {
     text
 }
 
-/// The Pod about which the gateway is asked. The ledger finds a bare name in every Namespace, but the gateway needs one.
+/// Selects the Pod to query the gateway for. The ledger finds a bare name in every Namespace, but the gateway needs
+/// one.
 fn pod_named(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Namespaced> {
     if !["", POD].contains(&kind) {
         return None;
@@ -139,7 +139,7 @@ fn add_hosting(explanation: &mut v1::Explanation, all: &[v1::RealisedAddress]) {
     }
 }
 
-/// Asks, and prints the answer. `to` is the destination of a Pod's traffic.
+/// Fetches and prints the explanations. `to` is the destination of a Pod's traffic.
 pub async fn print(
     arguments: &ClientArguments,
     what: &str,
@@ -184,7 +184,7 @@ pub async fn print(
     output::say(items.iter().map(|item| item.text(to)).collect::<Vec<_>>().join("\n\n"))
 }
 
-/// The kind that a word stands for, also in the plural or by kubectl's short name.
+/// Parses a kind, also in the plural or by kubectl's short name.
 fn kind_of(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
     let short = [("ip", "Address"), ("sts", "StatefulSet"), ("po", POD), ("no", "Node"), ("eg", "Egress")];
@@ -201,7 +201,7 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
         if let Some(to) = args.to.filter(|_| !["", POD].contains(&kind)) {
             return Err(Failure::Usage(format!("--to {to} is not allowed with the kind {word:?}: only with pod")));
         }
-        // As in kubectl, the namespace does not apply to what has none.
+        // As in kubectl, the namespace is ignored for cluster-scoped kinds.
         let namespace =
             args.namespace.as_deref().filter(|_| ["", POD, "StatefulSet"].contains(&kind) && address(what).is_err());
         print(arguments, &qualified(what, namespace)?, kind, args.to, args.reading).await
@@ -213,7 +213,7 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
     let Some((word, name)) = what.split_once('/').filter(|(word, _)| kind_of(word).is_some()) else {
         return explain("", what).await;
     };
-    // A namespace may be named like a kind, so KIND/NAME is only the second reading.
+    // A namespace may be named like a kind, so NAMESPACE/NAME is tried before KIND/NAME.
     if args.namespace.is_none() {
         match explain("", what).await {
             Err(Failure::Client(ClientError::NotFound { .. })) => {}
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_egress_is_added_to_what_the_ledger_says_of_the_pod() {
+    fn the_egress_path_is_added_to_the_pods_explanation() {
         let items = joined(&[("StatefulSet", "shop/web"), (POD, "shop/web")]);
         let values: Vec<_> = items.iter().map(|item| json!(item.to_json())).collect();
         assert_eq!((values.len(), values[0].get("egress")), (2, None));

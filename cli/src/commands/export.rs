@@ -22,7 +22,7 @@ pub struct ExportArgs {
     rows: bool,
 }
 
-/// A `v1` List of what is exported.
+/// A Kubernetes `v1` List of the exported objects.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct List {

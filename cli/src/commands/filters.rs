@@ -11,8 +11,8 @@ use super::output::remark;
 
 /// The first pool or Node among these filters that the ledger does not have.
 ///
-/// Holders are not checked, because an empty list is how a script learns that one is gone. A caller who may not ask,
-/// such as a Node, learns nothing.
+/// Holders are not checked, because an empty list is how a script learns that one is gone. A caller without permission,
+/// such as a Node, gets `None`.
 pub async fn unknown(client: &Client, of: &[v1::Reference], reading: Reading) -> Option<ClientError> {
     for filter in of.iter().filter(|it| !it.name.is_empty() && (it.kind.ends_with("Pool") || it.kind == "Node")) {
         let answer = explain::fetch(client, &filter.name, &filter.kind, reading).await;

@@ -10,25 +10,24 @@ use super::list_view::{self, Fetched, ListOptions, ListView};
 use super::output;
 use crate::failure::Failure;
 
-/// The time between two readings of such a list with `--watch`.
+/// The polling interval of `--watch` for lists with live state.
 pub const REFRESH: Duration = Duration::from_secs(1);
-/// The cell of something about which the leader has said nothing.
+/// The cell text if the leader has not reported a value.
 pub const UNKNOWN: &str = "unknown";
-/// How long the leader is looked for. It may be none of the endpoints, and the ledger's answer is there already.
+/// The timeout for reaching the leader. It may not be among the endpoints, and the ledger's response is already there.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The same after a stale read, which is meant to work without a leader.
+/// The timeout after a stale read, which must work without a leader.
 const PATIENCE_IF_STALE: Duration = Duration::from_secs(1);
 
-/// An item of the ledger of which the gateway knows more.
+/// A list item for which the gateway has live state.
 pub trait Describable: ListView + Sized {
-    /// The item together with that.
+    /// The item joined with its live state.
     type Described: ListView;
 
-    /// Gives each item its part of the leader's description.
     fn join(items: Vec<Self>, description: v1::DescribeResponse) -> Vec<Self::Described>;
 }
 
-/// A client for calls that only the leader answers, and without which there is still an answer to print.
+/// A client with a short timeout, for optional calls that only the leader serves.
 pub fn leader_client(arguments: &ClientArguments, client: &Client, reading: Reading) -> Client {
     client.clone().with_timeout(arguments.timeout.min(if reading.stale { PATIENCE_IF_STALE } else { PATIENCE }))
 }
@@ -45,7 +44,7 @@ pub async fn describe(arguments: &ClientArguments, client: &Client, reading: Rea
     }
 }
 
-/// See [`list_view::get`].
+/// See [`list_view::print_item`].
 pub async fn get<T: Describable>(
     arguments: &ClientArguments,
     reading: Reading,
@@ -60,7 +59,7 @@ pub async fn get<T: Describable>(
     }
 }
 
-/// See [`list_view::list`]. The first reading settles the columns.
+/// See [`list_view::fetch_and_print`]. The first response determines the columns.
 pub async fn list<T: Describable>(
     arguments: &ClientArguments,
     options: ListOptions,

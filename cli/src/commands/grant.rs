@@ -113,7 +113,7 @@ impl ListView for v1::HeldAddress {
     }
 }
 
-/// The held addresses that concern all of these, ascending.
+/// Lists the held addresses that match all of these filters, in ascending order.
 pub async fn fetch(client: &Client, of: &[v1::Reference], reading: Reading) -> Fetched<v1::HeldAddress> {
     let page = async |read| {
         let answer = client.list_addresses(v1::ListAddressesRequest { read, of: of.to_vec() }).await?;

@@ -35,7 +35,7 @@ pub struct HistoryArgs {
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 struct Of {
-    /// An IP: its owners, its attachments and, for an Egress IP, its Nodes
+    /// An IP: its owners, its attachments and, for an egress IP, its Nodes
     #[arg(value_parser = address)]
     address: Option<IpAddr>,
     /// A named owner: the IPs that it held
@@ -44,7 +44,7 @@ struct Of {
     /// An Egress: its IPs and the Nodes that hosted them
     #[arg(long)]
     egress: Option<String>,
-    /// A Node: the Egress IPs that it hosted, and its attachments
+    /// A Node: the egress IPs that it hosted, and its attachments
     #[arg(long)]
     node: Option<String>,
     /// A Pod (NAMESPACE/NAME): its IPs, ordinals and attachments
@@ -149,7 +149,7 @@ fn find_covered_time(coverage: &v1::HistoryCoverage) -> Option<&String> {
     })
 }
 
-/// Says what the answer may lack, apart from the gaps.
+/// Warns of records that the history may lack, apart from the gaps.
 fn remark_on(coverage: &v1::HistoryCoverage, is_empty: bool) {
     let v1::HistoryCoverage { since, trimmed, cuts, at, .. } = coverage;
     if is_empty || at.as_ref().map_or(*trimmed, |at| at < since) {

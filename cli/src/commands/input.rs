@@ -24,10 +24,10 @@ const REPLICAS_MAX: u32 = 100_000;
 
 /// Valid manifests, translated.
 pub struct Input {
-    /// What they ask for.
+    /// The translated commands.
     pub plan: Plan,
     objects: Vec<Object>,
-    /// Where each object was read.
+    /// The file position of each object.
     places: BTreeMap<ObjectRef, Place>,
 }
 
@@ -97,7 +97,7 @@ impl Input {
         self.refuse(problems)
     }
 
-    /// The text of a refusal, with the place of its object.
+    /// The text of a rejection, with the file position of its object.
     pub fn refusal(&self, result: &v1::CommandResult) -> String {
         let place = self.places.get(&reference(&result.kind, &result.name));
         place.map_or_else(|| result.text.clone(), |place| format!("{place}: {}", result.text))
@@ -117,7 +117,7 @@ impl Input {
     }
 }
 
-/// A ledger that refuses only what every ledger would.
+/// A ledger that rejects only what every ledger would.
 fn empty_ledger() -> Ledger {
     let settings = PutSettings { max_replicas: Some(REPLICAS_MAX), ..PutSettings::default() };
     let actions = [Action::RaiseRules(RaiseRules { to: rules::NEWEST }), Action::PutSettings(settings)];
@@ -127,7 +127,7 @@ fn empty_ledger() -> Ledger {
     ledger
 }
 
-/// Asks the log, the gRPC API and the ledger whether they would take a command.
+/// Checks that the Raft log, the gRPC API and the ledger would accept a command.
 fn check(ledger: &mut Ledger, command: &Command) -> Result<(), FieldProblem> {
     let action = &command.action;
     let (bytes, most) = (logged_bytes(&std::slice::from_ref(command)), Limits::default().entry_bytes);

@@ -9,10 +9,10 @@ use holdfast_server::wire::words::{counted, phases};
 use super::output::say_line;
 use crate::failure::Failure;
 
-/// How many objects of each list fit on one screen with all else.
+/// The number of objects per list that keeps the status on one screen.
 const SHORT: usize = 3;
 
-/// The same state with only the first objects of each list.
+/// Truncates each list of objects.
 pub fn shortened(whole: &v1::KubernetesStatus) -> v1::KubernetesStatus {
     let mut short = whole.clone();
     short.failures.truncate(SHORT);
@@ -64,7 +64,7 @@ pub fn print(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failure> {
     more(it.contested_total, it.contested.len(), "contested")
 }
 
-/// What the bridge does, and has done in this term.
+/// Prints the bridge's phase, backlog and write counts for this term.
 fn print_work(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failure> {
     let lag = match it.behind_ms {
         Some(behind) => format!("{} to write, behind for {behind} ms", counted(it.unwritten, "object", "objects")),

@@ -14,10 +14,10 @@ use super::output::{self, Format, Items, ToJson};
 use super::table::Table;
 use crate::failure::Failure;
 
-/// The shortest time between two readings of a watched list.
+/// The minimum interval between two reads of a watched list.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// How the items of a list are shown.
+/// The table form of a list's items.
 pub trait ListView: ToJson {
     /// The columns.
     const HEADERS: &'static [&'static str];
@@ -26,19 +26,19 @@ pub trait ListView: ToJson {
     /// How often `--watch` reads a list that changes without the ledger.
     const REFRESH: Option<Duration> = None;
 
-    /// Its name, unique in the list.
+    /// The item's name, unique in the list.
     fn id(&self) -> String;
 
-    /// Its lines, each with a cell for every column.
+    /// The item's rows, each with a cell for every column.
     fn lines(&self) -> Vec<Vec<String>>;
 
-    /// What `get` shows under it.
+    /// An extra table that `get` prints below the item.
     fn details(&self) -> Option<Table> {
         None
     }
 }
 
-/// A list, and the state that it shows.
+/// A list with its response header.
 pub type Fetched<T> = Result<(v1::Header, Vec<T>), ClientError>;
 
 /// Options of every list.
@@ -59,14 +59,13 @@ pub struct ListOptions {
     all_namespaces: bool,
 }
 
-/// A table of these.
 pub fn table<T: ListView>(items: &[T]) -> Table {
     let mut table = Table::new(T::HEADERS);
     items.iter().flat_map(T::lines).for_each(|line| table.push(line));
     table
 }
 
-/// Prints the answer of `get`.
+/// Prints the result of `get`.
 pub fn get<T: ListView>(
     arguments: &ClientArguments,
     reading: Reading,
@@ -84,7 +83,7 @@ pub fn get<T: ListView>(
     items.iter().filter_map(T::details).try_for_each(|details| output::say(format_args!("\n{details}")))
 }
 
-/// Prints a list, and with `--watch` whatever changes of it.
+/// Fetches and prints a list, and with `--watch` its changes.
 pub async fn list<T: ListView>(
     arguments: &ClientArguments,
     options: ListOptions,
@@ -95,7 +94,7 @@ pub async fn list<T: ListView>(
     show(arguments, options, &client, first, fetch).await
 }
 
-/// The same for a list whose first reading is made.
+/// Prints a fetched list, and with `--watch` its changes.
 pub async fn show<T: ListView>(
     arguments: &ClientArguments,
     options: ListOptions,
@@ -134,11 +133,11 @@ pub async fn show<T: ListView>(
     }
 }
 
-/// Waits for a change that a list read at this revision does not show.
+/// Waits for a change after revision `seen`.
 async fn changed(watch: &mut Watch, seen: u64) -> Result<(), ClientError> {
     let again = Instant::now() + AGAIN;
     while watch.next().await?.changes.last().is_none_or(|change| change.revision <= seen) {}
-    // Changes that follow soon are shown by the same reading.
+    // Coalesce changes that follow soon into the same read.
     while Instant::now() < again
         && let Ok(next) = timeout_at(again, watch.next()).await
     {
@@ -147,7 +146,7 @@ async fn changed(watch: &mut Watch, seen: u64) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// The cells of an item whose change is worth a line.
+/// An item's cells without the volatile column, for detecting changes.
 fn compared<T: ListView>(item: &T) -> Vec<Vec<String>> {
     let without_meter = |line: Vec<String>| -> Vec<String> {
         line.into_iter().zip(T::HEADERS).filter(|(_, name)| Some(**name) != T::METER).map(|(cell, _)| cell).collect()
@@ -159,7 +158,7 @@ fn by_id<T: ListView>(items: &[T]) -> BTreeMap<String, Vec<Vec<String>>> {
     items.iter().map(|item| (item.id(), compared(item))).collect()
 }
 
-/// Prints what differs from the list shown before. Returns the new widths of the columns.
+/// Prints the items that differ from the previous list. Returns the new column widths.
 fn follow<T: ListView>(
     format: Format,
     shown: &BTreeMap<String, Vec<Vec<String>>>,
@@ -188,7 +187,7 @@ fn follow<T: ListView>(
     Ok(widths)
 }
 
-/// One line of a list that is watched, for programs.
+/// One `--watch` event in JSON or YAML.
 #[derive(Serialize)]
 struct Seen<T> {
     change: &'static str,

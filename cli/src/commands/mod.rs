@@ -59,7 +59,7 @@ use crate::failure::Failure;
 use arguments::ClientArguments;
 use proposal::WithDryRun;
 
-/// How `explain` is used. Its two arguments are one for clap.
+/// The usage of `explain`. Clap sees its two arguments as one.
 pub const EXPLAIN_USAGE: &str = "explain [OPTIONS] [KIND] <NAME>";
 
 /// A subcommand with the client flags.
@@ -117,7 +117,7 @@ Examples:
     /// Show controller health, nearly full pools and pending allocations
     ///
     /// Every endpoint is queried. The table is followed by the members, the pools that are at least 90% used, pending
-    /// allocations, Egress IPs without a Node, and the earliest certificate expiry. Warnings report a missing leader,
+    /// allocations, egress IPs without a Node, and the earliest certificate expiry. Warnings report a missing leader,
     /// full disks, a diverged ledger and clock skew.
     ///
     /// For the leader's Kubernetes bridge it shows the phase, the write backlog, the last error and failed watches. It
@@ -135,7 +135,7 @@ Columns:
     Pool(Noun<pool::PoolVerb>),
     /// Show or release the IPs reserved for StatefulSets
     Reservation(Noun<reservation::ReservationVerb>),
-    /// Show Egress IPs and the Nodes that host them
+    /// Show egress IPs and the Nodes that host them
     Egress(Noun<egress::EgressVerb>),
     /// Show Nodes, their agents and Pod attachments, or fence a Node
     Node(Noun<node::NodeVerb>),
@@ -200,17 +200,17 @@ Examples:
     /// Filters can be repeated and combined: a change is printed if any of them matches. With -o json, each line is one
     /// change.
     Watch(Client<watch::WatchArgs>),
-    /// Move all Egress IPs off a Node and stop assigning new ones to it
+    /// Move all egress IPs off a Node and stop assigning new ones to it
     ///
     /// The command is refused if an IP would be left without a Node, unless --force is given.
     Drain(Client<WithDryRun<operate::DrainArgs>>),
-    /// Allow a drained Node to host Egress IPs again
+    /// Allow a drained Node to host egress IPs again
     Undrain(Client<WithDryRun<operate::UndrainArgs>>),
-    /// Move an Egress IP to a Node and exclude it from rebalancing
+    /// Move an egress IP to a Node and exclude it from rebalancing
     Pin(Client<WithDryRun<operate::PinArgs>>),
-    /// Remove the pin of an Egress IP without moving it
+    /// Remove the pin of an egress IP without moving it
     Unpin(Client<WithDryRun<operate::UnpinArgs>>),
-    /// Spread Egress IPs evenly across Nodes
+    /// Spread egress IPs evenly across Nodes
     Rebalance(Client<WithDryRun<operate::RebalanceArgs>>),
     /// Show or change cluster-wide settings
     Settings(Noun<settings::SettingsVerb>),
@@ -302,7 +302,6 @@ Examples:
 }
 
 impl Verb {
-    /// Runs it.
     pub async fn run(self) -> Result<(), Failure> {
         match self {
             Verb::Apply(it) => apply::run(&it.arguments, it.verb.args, it.verb.dry_run).await,

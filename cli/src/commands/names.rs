@@ -9,12 +9,11 @@ use holdfast_api::v1;
 
 use crate::failure::Failure;
 
-/// Something of this kind that lives in no namespace.
+/// A reference to a cluster-scoped object.
 pub fn reference(kind: &str, name: impl Into<String>) -> v1::Reference {
     v1::Reference { kind: kind.to_owned(), name: name.into(), ..v1::Reference::default() }
 }
 
-/// Reads an address.
 pub fn address(text: &str) -> Result<IpAddr, holdfast_statemachine::address::BadAddress> {
     holdfast_statemachine::address::parse(text)
 }
@@ -39,7 +38,7 @@ pub enum PoolKind {
 }
 
 impl PoolKind {
-    /// As Kubernetes spells it.
+    /// The Kubernetes kind.
     pub fn name(self) -> &'static str {
         match self {
             PoolKind::Ippool => "IPPool",
@@ -47,7 +46,7 @@ impl PoolKind {
         }
     }
 
-    /// A pool of this kind, or of either.
+    /// A reference to a pool of this kind, or of either kind.
     pub fn reference(kind: Option<PoolKind>, name: String) -> v1::Reference {
         reference(kind.map_or("Pool", PoolKind::name), name)
     }
@@ -71,14 +70,13 @@ pub struct StatefulSetName {
 }
 
 impl StatefulSetName {
-    /// Its namespace and name.
     pub fn resolve(&self) -> Result<Namespaced, Failure> {
         let name = qualified(&self.name, self.namespace.as_deref())?;
         name.parse().map_err(|why| Failure::Usage(format!("{name:?}: {why}")))
     }
 }
 
-/// A name with the namespace of `-n` in front.
+/// Prefixes a name with the namespace of `-n`.
 pub fn qualified(name: &str, namespace: Option<&str>) -> Result<String, Failure> {
     match (name.split_once('/'), namespace) {
         (None, Some(namespace)) => Ok(format!("{namespace}/{name}")),
@@ -108,7 +106,6 @@ impl fmt::Display for Namespaced {
 }
 
 impl Namespaced {
-    /// Something of this kind that has this name.
     pub fn reference(self, kind: &str) -> v1::Reference {
         v1::Reference { namespace: self.namespace, ..reference(kind, self.name) }
     }

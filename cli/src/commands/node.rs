@@ -23,7 +23,7 @@ use crate::failure::Failure;
 /// See `holdfast node --help`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum NodeVerb {
-    /// List Nodes with their Egress IP count and capacity, agent, and reported problems
+    /// List Nodes with their egress IP count and capacity, agent, and reported problems
     ///
     /// With the Egress gateway, the leader adds each agent's session (`session` in JSON), so it must be among the
     /// endpoints. --watch then polls every second, and ignores changes to LEASE alone.
@@ -43,7 +43,7 @@ With the Egress gateway:
         #[command(flatten)]
         options: ListOptions,
     },
-    /// Show one Node and the Egress IPs assigned to it
+    /// Show one Node and the egress IPs assigned to it
     Get {
         /// The Node
         #[arg(value_parser = object_name)]
@@ -51,7 +51,7 @@ With the Egress gateway:
         #[command(flatten)]
         reading: Reading,
     },
-    /// Draw a bar chart of Egress IPs per Node
+    /// Draw a bar chart of egress IPs per Node
     ///
     /// With -o json or -o yaml, it prints the Nodes instead.
     Load {
@@ -72,7 +72,7 @@ With the Egress gateway:
     /// replacement Pods can start. First make sure that the Node is really down: a Pod that keeps running would share
     /// its IP with the next owner.
     ///
-    /// The command is refused for a Ready Node, and the fence is lifted when the Node is Ready again. To move Egress
+    /// The command is refused for a Ready Node, and the fence is lifted when the Node is Ready again. To move egress
     /// IPs, use `holdfast drain`.
     Fence {
         /// The Node
@@ -105,7 +105,7 @@ impl ListView for v1::Node {
     }
 }
 
-/// A Node, and what its agent reports to be wrong with it.
+/// A Node, and the problems that its agent reports.
 pub struct NodeWithProblems {
     node: v1::Node,
     /// `None` if the leader has not answered.
@@ -113,7 +113,6 @@ pub struct NodeWithProblems {
 }
 
 impl NodeWithProblems {
-    /// The last cell.
     fn problems(&self) -> String {
         self.problems.as_ref().map_or_else(|| UNKNOWN.to_owned(), |all| all.join("; "))
     }
@@ -258,7 +257,7 @@ pub async fn fetch(client: &Client, name: &str, reading: Reading) -> Fetched<v1:
     reading.pages(page).await
 }
 
-/// The same with their problems. The leader is asked only if a Node has an agent.
+/// Fetches Nodes with their problems. The leader is queried only if a Node has an agent.
 async fn fetch_with_problems(
     arguments: &ClientArguments,
     client: &Client,

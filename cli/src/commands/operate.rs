@@ -1,4 +1,4 @@
-//! Subcommands that move Egress IPs: `drain`, `undrain`, `pin`, `unpin` and `rebalance`.
+//! Subcommands that move egress IPs: `drain`, `undrain`, `pin`, `unpin` and `rebalance`.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use super::names::address;
 pub struct DrainArgs {
     /// The Node
     node: String,
-    /// Drain even if some Egress IPs are left without a Node
+    /// Drain even if some egress IPs are left without a Node
     #[arg(long)]
     force: bool,
 }
@@ -43,7 +43,7 @@ pub struct PinArgs {
     egress: String,
     /// The Node
     node: String,
-    /// The Egress IP, if the Egress has several
+    /// The egress IP, if the Egress has several
     #[arg(long, value_parser = address)]
     address: Option<IpAddr>,
 }
@@ -60,7 +60,7 @@ impl From<PinArgs> for Action {
 pub struct UnpinArgs {
     /// The Egress
     egress: String,
-    /// The Egress IP, if the Egress has several
+    /// The egress IP, if the Egress has several
     #[arg(long, value_parser = address)]
     address: Option<IpAddr>,
 }
@@ -77,7 +77,7 @@ pub struct RebalanceArgs {
     /// The maximum number of IPs to move, 1 to 256
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=256))]
     max_moves: u32,
-    /// Refuse if any Egress IP's assignment changed after this revision
+    /// Refuse if any egress IP's assignment changed after this revision
     #[arg(long, value_name = "REVISION")]
     at: Option<u64>,
 }

@@ -28,7 +28,7 @@ pub enum Format {
     Yaml,
 }
 
-/// Whether the subcommand runs for as long as somebody reads its output.
+/// Whether the subcommand runs until its standard output is closed.
 static ENDLESS: AtomicBool = AtomicBool::new(false);
 
 /// Makes [`say`] fail with [`Failure::Closed`] once standard output is closed.
@@ -36,9 +36,9 @@ pub fn until_closed() {
     ENDLESS.store(true, Ordering::Relaxed);
 }
 
-/// Writes one line, or several, and a newline.
+/// Writes one or more lines to standard output, with a final newline.
 ///
-/// If the reader has gone away, as `head` does, the subcommand still finishes its work and has its own exit code.
+/// If the pipe is closed, as by `head`, the subcommand still finishes its work and has its own exit code.
 pub fn say(text: impl Display) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{}", escape::lines(text)).and_then(|()| out.flush()) {
@@ -53,7 +53,7 @@ pub fn say_line(text: impl Display) -> Result<(), Failure> {
     say(escape::line(text))
 }
 
-/// Writes exactly one line to standard error, where it does not mix with what programs read.
+/// Writes exactly one line to standard error.
 pub fn remark(text: impl Display) {
     remarks(escape::line(text));
 }
@@ -70,7 +70,7 @@ fn yaml(value: &impl Serialize) -> Result<String, Failure> {
     Ok(if escape::lines(&yaml) == yaml { yaml } else { text::to_json(value)? })
 }
 
-/// Writes a value whole: indented JSON, or a YAML document.
+/// Writes a value as indented JSON, or as a YAML document.
 pub fn value(format: Format, value: &impl Serialize) -> Result<(), Failure> {
     let text = match format {
         Format::Json => text::to_json(value)?,
@@ -93,12 +93,11 @@ pub fn next_value(format: Format, value: &impl Serialize) -> Result<(), Failure>
 pub enum Json {
     /// One message.
     Message(DynamicMessage),
-    /// A message with others put into it.
+    /// A message merged with other data.
     Joined(Value),
 }
 
 impl Json {
-    /// This message.
     pub fn of<T: Message + Name>(message: &T) -> Json {
         static POOL: LazyLock<DescriptorPool> =
             LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("our own descriptors"));
@@ -108,7 +107,6 @@ impl Json {
         Json::Message(dynamic)
     }
 
-    /// These messages.
     pub fn all<T: Message + Name>(messages: &[T]) -> Vec<Json> {
         messages.iter().map(Json::of).collect()
     }
@@ -124,9 +122,8 @@ impl Serialize for Json {
     }
 }
 
-/// An item of a list for programs.
+/// A list item that can be printed as JSON or YAML.
 pub trait ToJson {
-    /// All its fields.
     fn to_json(&self) -> Json;
 }
 
@@ -136,7 +133,7 @@ impl<T: Message + Name> ToJson for T {
     }
 }
 
-/// A list for programs, with all of its pages.
+/// All pages of a list, for JSON or YAML output.
 #[derive(Serialize)]
 pub struct Items {
     header: Json,
@@ -144,7 +141,6 @@ pub struct Items {
 }
 
 impl Items {
-    /// These, at that state.
     pub fn new<T: ToJson>(header: &v1::Header, items: &[T]) -> Items {
         Items { header: Json::of(header), items: items.iter().map(T::to_json).collect() }
     }

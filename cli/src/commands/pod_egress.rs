@@ -8,7 +8,7 @@ use tonic::Code;
 use super::names::Namespaced;
 use super::output;
 
-/// What the leader knows of a Pod's Egress. Without an answer, a remark says why if the user would miss it.
+/// Fetches a Pod's egress state from the leader. If there is none that the user expects, prints the reason.
 pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Option<v1::PodEgress> {
     let Namespaced { namespace, name } = pod.clone();
     let destination = to.map(|to| to.to_string()).unwrap_or_default();
@@ -36,7 +36,6 @@ fn remark(
     }
 }
 
-/// The answer for people.
 pub fn text(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
     let mut lines = vec![format!("It is scheduled to Node {}. {}", egress.node, egress.selection)];
     let has_destinations = egress.paths.iter().any(|it| !it.destinations.is_empty());
@@ -78,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_shows_each_step_of_the_way_out() {
+    fn an_egress_path_shows_each_hop() {
         let path = v1::EgressPath {
             pod_address: "10.0.0.2".into(),
             verdict: "It is SNATed.".into(),
@@ -125,7 +124,7 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
     }
 
     #[test]
-    fn a_missing_gateway_is_remarked_only_with_a_destination_and_a_failure_always() {
+    fn a_missing_gateway_warns_only_with_a_destination_and_an_error_always_does() {
         let (pod, to) = ("shop/web".parse().expect("a name"), "192.0.2.1".parse().ok());
         let failed = |code| Err(ClientError::Other { code, message: "no".into() });
         for (answer, why) in [(Ok(v1::ExplainPodResponse::default()), "is off"), (failed(Code::Unimplemented), "old")] {

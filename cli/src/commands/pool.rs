@@ -107,7 +107,7 @@ pub async fn fetch(client: &Client, kind: Option<PoolKind>, name: &str, reading:
     reading.pages(page).await
 }
 
-/// Runs `map`. Programs get the answer of `get`.
+/// Runs `map`. JSON and YAML output is that of `get`.
 async fn map(arguments: &ClientArguments, kind: Option<PoolKind>, name: &str, reading: Reading) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let (header, pools) = fetch(&client, kind, name, reading).await?;

@@ -118,7 +118,7 @@ impl From<InstallArgs> for Plan {
     }
 }
 
-/// The answer for programs.
+/// The JSON or YAML output.
 #[derive(Serialize)]
 struct Answer {
     mode: String,
@@ -164,7 +164,7 @@ pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
     Err(Failure::Refused(format!("preflight for mode {mode}: {failed} failed")))
 }
 
-/// What was found in one line, and below it the remedy.
+/// Formats a finding in one line, with its remedy below.
 fn lines(item: &Item) -> String {
     let Finding { about, found, todo } = &item.finding;
     let found = holdfast_api::escape::line(found);
@@ -174,7 +174,7 @@ fn lines(item: &Item) -> String {
 }
 
 #[test]
-fn what_to_do_is_below_what_was_found() {
+fn the_remedy_is_printed_below_the_finding() {
     let lines = |finding: Finding| lines(&Check::from(finding).into());
     assert_eq!(lines(Finding::fit("a", "is good")), "pass    a: is good");
     assert_eq!(lines(Finding::unfit("a", "is bad", "one\ntwo")), "fail    a: is bad\n          one\n          two");

@@ -13,9 +13,9 @@ use super::arguments::ClientArguments;
 use super::output::{self, Format, Json};
 use crate::failure::Failure;
 
-/// The most commands of one proposal. Readers wait while an entry of the log is applied.
+/// The maximum commands in one proposal. Readers are blocked while a log entry is applied.
 pub const COMMANDS_MAX: usize = 256;
-/// The most bytes of one proposal; an entry holds at most 1 MiB.
+/// The maximum size of one proposal. A log entry holds at most 1 MiB.
 const BYTES_MAX: usize = 512 * 1024;
 
 /// The arguments of a subcommand that has a dry run.
@@ -38,16 +38,15 @@ impl<T: Args + Into<Operation>> WithDryRun<T> {
     }
 }
 
-/// Where proposals go.
+/// The ledger that receives proposals.
 pub enum Target {
-    /// To the ledger.
+    /// The controller's ledger.
     Real(Box<Client>),
-    /// To a copy of it.
+    /// A dry run's copy.
     Dry(Box<DryRun>),
 }
 
 impl Target {
-    /// The ledger of this client's controller, or a copy.
     pub async fn new(client: Client, dry_run: bool) -> Result<Target, ClientError> {
         Ok(if dry_run { Target::Dry(Box::new(client.dry_run().await?)) } else { Target::Real(Box::new(client)) })
     }
@@ -77,7 +76,8 @@ impl Target {
         }
     }
 
-    /// Prints the results of commands, and the changes of a dry run. Fails if one was refused, as `refusal` words it.
+    /// Prints the results of commands, and the changes of a dry run. Fails with the text of `refusal` if one was
+    /// rejected.
     pub fn print(
         self,
         format: Format,
@@ -196,7 +196,7 @@ fn print_dry_run(format: Format, results: &[v1::CommandResult], run: DryRun) -> 
     changes.iter().try_for_each(|change| output::say_line(format_args!("  {}", change.text)))
 }
 
-/// Has the replica drop its copy, which must not wait for a slow reader of the output.
+/// Ends the dry run, so that the replica frees its copy without waiting for a slow reader of the output.
 fn finish(run: DryRun) -> (v1::Header, Vec<v1::Change>) {
     (run.header, run.changes)
 }

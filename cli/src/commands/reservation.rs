@@ -55,7 +55,7 @@ RETAINED counts the ordinals that keep IPs without using them, and shows until w
     },
 }
 
-/// The most blocks in a line; `reservation get -o json` has all.
+/// The maximum number of blocks in a row. `reservation get -o json` has all.
 const BLOCKS_SHOWN: usize = 6;
 
 fn blocks(it: &v1::Reservation) -> String {
@@ -157,7 +157,8 @@ async fn with_networks(client: &Client, set: &Namespaced, reading: Reading) -> R
     Ok(if own.is_empty() { vec![set.clone()] } else { own })
 }
 
-/// Frees what is retained. One command frees as much as one entry of the log may, so it is repeated until none is left.
+/// Releases retained addresses. One command releases at most one log entry's worth, so it is repeated until none is
+/// left.
 async fn release(arguments: &ClientArguments, name: Namespaced, ordinal: Option<u32>) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let command = |name: Namespaced| {
@@ -183,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_is_progressing_says_how_much_is_left() {
+    fn a_progressing_reservation_shows_its_remaining_ordinals() {
         let shown = |remaining| {
             let it = v1::Reservation { phase: "Progressing".into(), remaining, ..v1::Reservation::default() };
             it.lines()[0][1].clone()

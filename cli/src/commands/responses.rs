@@ -13,16 +13,15 @@ use super::output::{self, Json};
 use super::table::Table;
 use crate::failure::Failure;
 
-/// The answers of all endpoints, each for itself.
+/// The responses of all endpoints.
 pub struct Answers<T> {
-    /// Each endpoint that answered, with its answer.
+    /// Each endpoint that responded, with its response.
     pub answered: Vec<(String, T)>,
     unreachable: Vec<Silent>,
-    /// What is known of all of them together, for programs.
+    /// A cluster-wide result, for JSON and YAML output.
     pub group: Option<Json>,
 }
 
-/// An endpoint that did not answer.
 #[derive(Serialize)]
 struct Silent {
     endpoint: String,
@@ -30,7 +29,7 @@ struct Silent {
 }
 
 impl<T: Message + Name> Answers<T> {
-    /// Asks each endpoint for itself. Fails only if none answers.
+    /// Queries each endpoint. Fails only if none responds.
     pub async fn of(
         arguments: &ClientArguments,
         ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
@@ -38,7 +37,7 @@ impl<T: Message + Name> Answers<T> {
         Answers::within(arguments.timeout, arguments, ask).await
     }
 
-    /// The same, but once an endpoint has answered, the others have only `grace` left.
+    /// Queries each endpoint. Once one has responded, the others have only `grace` left.
     pub async fn within(
         grace: Duration,
         arguments: &ClientArguments,
@@ -89,14 +88,14 @@ impl<T: Message + Name> Answers<T> {
         }
     }
 
-    /// Prints a line for each answer, and the endpoints that did not answer; for programs, all of it.
+    /// Prints a row for each response and a warning for each unreachable endpoint, or all of it as JSON or YAML.
     pub fn print(
         &self,
         arguments: &ClientArguments,
         headers: &[&str],
         line: impl Fn(&str, &T) -> Vec<String>,
     ) -> Result<(), Failure> {
-        /// Its fields, with the endpoint in front.
+        /// A response's fields, with the endpoint in front.
         #[derive(Serialize)]
         struct Item<'a> {
             endpoint: &'a str,

@@ -11,7 +11,7 @@ use super::proposal::WithDryRun;
 use super::table::Table;
 use crate::failure::Failure;
 
-/// The placement policies for Egress IPs.
+/// The placement policies for egress IPs.
 pub const POLICIES: [&str; 3] = ["sticky", "spread", "consistent-hash"];
 
 /// See `holdfast settings --help`.
@@ -25,7 +25,7 @@ pub enum SettingsVerb {
     },
     /// Change the given settings and keep the others
     ///
-    /// The command is refused (`WouldUnplace`) if an Egress IP would lose its Node, unless --force is given.
+    /// The command is refused (`WouldUnplace`) if an egress IP would lose its Node, unless --force is given.
     Set(WithDryRun<SetArgs>),
 }
 
@@ -34,7 +34,7 @@ pub enum SettingsVerb {
 pub struct SetArgs {
     #[command(flatten)]
     named: Named,
-    /// Apply the change even if Egress IPs are left without a Node
+    /// Apply the change even if egress IPs are left without a Node
     #[arg(long)]
     force: bool,
 }
@@ -42,13 +42,13 @@ pub struct SetArgs {
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = true)]
 struct Named {
-    /// How Egress IPs are assigned to Nodes [initially: sticky]
+    /// How egress IPs are assigned to Nodes [initially: sticky]
     ///
     /// sticky: an IP stays on its Node while that Node is eligible. spread: the same, but an unassigned IP goes to the
     /// Node with the fewest. consistent-hash: all assignments are recomputed on every change, as in Antrea.
     #[arg(long, value_parser = POLICIES)]
     policy: Option<String>,
-    /// The most Egress IPs on a Node without a max-egress-ips annotation, 0 to 255 [initially: 255]
+    /// The most egress IPs on a Node without a max-egress-ips annotation, 0 to 255 [initially: 255]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=255))]
     default_capacity: Option<u32>,
     /// The number of latest changes to keep, and of older history records, 1000 to 100000000 [initially: 1000000]
@@ -79,13 +79,12 @@ struct Named {
     lost_pod_age: Option<String>,
 }
 
-/// Checks how long history is to be kept. It is sent with one unit, which every release reads.
+/// Parses `--history-age`. It is sent with a single unit, which every release can read.
 fn history_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis >= 60_000);
     age.map(duration::format).ok_or("expected a duration such as 90d, at least 60s")
 }
 
-/// Checks how long addresses may be kept for lost Pods.
 fn lost_pod_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis <= 365 * 24 * 60 * 60 * 1000);
     age.map(duration::format).ok_or("expected a duration such as 7d, at most 365d")
@@ -115,7 +114,7 @@ impl From<SetArgs> for Action {
     }
 }
 
-/// Each setting, by the name of its flag.
+/// Lists each setting by the name of its flag.
 fn table(settings: &v1::Settings) -> Table {
     let number = |number: Option<u64>| number.unwrap_or_default().to_string();
     let percent = format!("{}%", settings.unready_share.unwrap_or_default());
@@ -137,7 +136,7 @@ fn table(settings: &v1::Settings) -> Table {
     table
 }
 
-/// Says what a hold means for a rollback, unless it keeps one possible.
+/// Warns if a version hold does not keep a rollback possible.
 fn warn_of_hold(hold: u32, &v1::RulesStatus { in_force, known, .. }: &v1::RulesStatus) -> Option<String> {
     if (1..in_force).contains(&hold) {
         return Some(format!(
@@ -235,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_bounds_is_named_with_its_flag() {
+    fn an_out_of_range_value_is_named_with_its_flag() {
         for (flag, value, allowed) in [
             ("--policy", "random", "consistent-hash"),
             ("--default-capacity", "256", "0..=255"),

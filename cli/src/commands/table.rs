@@ -1,6 +1,6 @@
 //! Aligned text tables.
 
-/// Between two columns.
+/// The spaces between two columns.
 const GAP: usize = 3;
 
 /// Lines of cells under headers.
@@ -20,7 +20,7 @@ impl Table {
         self.lines.push(cells.into_iter().map(holdfast_api::escape::line).collect());
     }
 
-    /// How wide each column is, at least as wide as in `before`.
+    /// The width of each column, at least that in `before`.
     pub fn widths(&self, before: &[usize]) -> Vec<usize> {
         let width = |column: usize| {
             let cells = self.lines.iter().filter_map(|line| line.get(column));

@@ -59,7 +59,7 @@ impl WatchArgs {
     }
 }
 
-/// One line for people: revision, time, what changed, and what made it.
+/// Formats a change in one line: revision, time, description and cause.
 pub fn line(change: &v1::Change) -> String {
     holdfast_api::escape::line(format_args!(
         "rev {:<5} {}  {}  [{}]",

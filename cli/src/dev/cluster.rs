@@ -12,7 +12,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster, unless another controller serves it. The Lease of a killed controller lasts for 30 s.
+    /// Connects, and fails if another controller serves the cluster. The Lease of a killed controller lasts for 30 s.
     pub async fn unserved() -> Result<Cluster, Failure> {
         let client = Kubeconfig::default().client().await?;
         let is_served = group_lease::serving(&client, |holder| {
@@ -28,7 +28,7 @@ impl Cluster {
         }
     }
 
-    /// Leaves the cluster to others, so that the next `holdfast dev` need not wait.
+    /// Releases the Lease, so that the next `holdfast dev` need not wait.
     pub async fn release(&self, group: &str) {
         GroupLease::new(&self.client, group).release().await;
     }

@@ -19,7 +19,7 @@ const FILES: [(&str, &str); 6] = embedded![
     "60-egresses.yaml"
 ];
 
-/// Writes them into a temporary directory, where the user can edit them while `dev` runs.
+/// Writes the examples into a temporary directory, where the user can edit them while `dev` runs.
 pub fn unpack() -> io::Result<TempDir> {
     let directory = tempfile::Builder::new().prefix("holdfast-example-").tempdir()?;
     FILES.iter().try_for_each(|(name, text)| std::fs::write(directory.path().join(name), text))?;

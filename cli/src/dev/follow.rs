@@ -20,10 +20,10 @@ pub const CALL: Duration = Duration::from_secs(30);
 /// Files are read after this long without a write: an editor may write several times.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// The declarations of the files, and those already proposed.
+/// Applies manifest files, and remembers the commands that it has proposed.
 pub struct Applied {
     client: Client,
-    /// One of the replicas. Its ledger has what was declared before.
+    /// One of the replicas. Its ledger has the earlier declarations.
     node: Node,
     source: Source,
     paths: Vec<PathBuf>,
@@ -42,17 +42,17 @@ pub struct Outcome {
 }
 
 impl Applied {
-    /// Nothing yet.
     pub fn new(client: Client, node: Node, source: Source, paths: Vec<PathBuf>, lenient: bool) -> Applied {
         Applied { client, node, source, paths, lenient, proposed: Vec::new() }
     }
 
-    /// Reads the files again and applies what differs from what was proposed last.
+    /// Rereads the files and applies the changes.
     pub async fn again(&mut self) -> Result<Outcome, Failure> {
         self.apply(Input::read(&self.paths, &self.source, self.lenient)?).await
     }
 
-    /// Applies what differs from what was proposed last; objects that are not declared any more are deleted.
+    /// Proposes the commands that have changed since the last call, and deletes the objects that are no longer
+    /// declared.
     pub async fn apply(&mut self, mut input: Input) -> Result<Outcome, Failure> {
         input.check_settings(&self.client).await?;
         self.await_writes().await?;
@@ -69,7 +69,7 @@ impl Applied {
         results.extend(declare(&self.client, &self.source, &deletions).await?);
         self.proposed = actions;
         let (refused, accepted): (Vec<_>, Vec<_>) = results.into_iter().partition(is_refused);
-        // For example, that a pool goes only with its last address.
+        // For example, that a deleted pool is retired until its last address is released.
         accepted.iter().filter(|result| !result.notes.is_empty()).for_each(|result| remarks(&result.text));
         let refused = refused.iter().map(|result| input.refusal(result)).collect();
         Ok(Outcome { objects: plan.declared.len(), refused, proposed: new.len() + deletions.len() })
@@ -82,7 +82,7 @@ impl Applied {
     }
 }
 
-/// Notices writes below the paths.
+/// Watches the paths for writes.
 pub struct Files {
     // Watching ends when this is dropped.
     _watcher: notify::RecommendedWatcher,
@@ -90,16 +90,15 @@ pub struct Files {
 }
 
 impl Files {
-    /// Watches from now on.
     pub fn watch(paths: &[PathBuf]) -> Result<Files, Failure> {
-        // One place is enough: it stands for any number of writes since the last reading.
+        // A capacity of one is enough: the notification stands for any number of writes since the last read.
         let (sender, written) = mpsc::channel(1);
         let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
             let kind = event.map_or(EventKind::Any, |event| event.kind);
             // Reading the files makes events, too.
             let written = !kind.is_access() || kind == EventKind::Access(AccessKind::Close(AccessMode::Write));
             if written && sender.try_send(()).is_err() {
-                // A notice waits already, or the receiver is gone.
+                // A notification is already pending, or the receiver is gone.
             }
         })
         .map_err(failed)?;
@@ -115,7 +114,7 @@ impl Files {
         Ok(Files { _watcher: watcher, written })
     }
 
-    /// Resolves a moment after the last write. `None`: the watching has ended.
+    /// Waits for a write, and then for the debounce interval. `None`: the watcher has stopped.
     pub async fn written(&mut self) -> Option<()> {
         self.written.recv().await?;
         while let Ok(more) = tokio::time::timeout(QUIET, self.written.recv()).await {

@@ -54,7 +54,7 @@ pub struct DevArgs {
     /// The three listen addresses [default: 127.0.0.1:7601 to 7603 if all are free, otherwise any free ports]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     listen: Vec<HostPort>,
-    /// How Egress IPs are assigned to Nodes; see `settings set`
+    /// How egress IPs are assigned to Nodes; see `settings set`
     #[arg(long, value_parser = commands::POLICIES)]
     policy: Option<String>,
     /// Print the resulting allocations and exit
@@ -240,7 +240,7 @@ impl Overview {
         Ok(Overview { revision: header.revision, tables, reservations, egresses })
     }
 
-    /// Prints the tables, then explains each Egress IP that has no Node.
+    /// Prints the tables, then explains each egress IP that has no Node.
     async fn print(&self, client: &Client) -> Result<(), Failure> {
         for (title, table) in &self.tables {
             say(format_args!("{title}\n{table}\n"))?;

@@ -22,10 +22,10 @@ use crate::failure::Failure;
 const NAMES: [&str; 3] = ["dev-1", "dev-2", "dev-3"];
 /// The file of a data directory that has the addresses of its replicas.
 const ADDRESSES: &str = "addresses";
-/// How long bootstrapping the cluster, or electing a leader, may take.
+/// The timeout for bootstrapping the cluster or electing a leader.
 const READY: Duration = Duration::from_secs(30);
 
-/// The replicas. Their data is removed with them, unless it has a directory of its own.
+/// The three replicas. Their data is removed when they stop, unless `--data` is given.
 pub struct Replicas {
     nodes: Vec<Node>,
     servers: Vec<JoinHandle<Result<(), ServeError>>>,
@@ -36,9 +36,9 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Starts three, and waits until they have a leader.
+    /// Starts the replicas, and waits until they have a leader.
     ///
-    /// `kubernetes`: each has a bridge to the Kubernetes API; the leader's works.
+    /// With `kubernetes`, each has a bridge to the Kubernetes API, and the leader's is active.
     pub async fn start(
         data: Option<&Path>,
         asked: &[HostPort],
@@ -104,17 +104,15 @@ impl Replicas {
         Ok(())
     }
 
-    /// Where they listen.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// One of them.
     pub fn first(&self) -> Node {
         self.nodes[0].clone()
     }
 
-    /// Resolves when one of them cannot go on.
+    /// Waits for a fatal error of any replica.
     pub async fn failed(&mut self) -> Failure {
         let failed = self.nodes.iter().map(|node| Box::pin(node.fatal()));
         let failed = futures::future::select_all(failed);
@@ -124,10 +122,10 @@ impl Replicas {
         }
     }
 
-    /// Stops all of them, and removes their data if it is temporary.
+    /// Stops the replicas, and removes their data if it is temporary.
     pub async fn stop(mut self) -> Result<(), Failure> {
         self.bridges.shutdown().await;
-        // Nobody is left to take over. The leader stops first, so that it does not miss its followers.
+        // No replica is left to take over. The leader stops first, so that it does not report unreachable followers.
         self.nodes.sort_by_key(|node| node.leads_now().is_none());
         for node in &self.nodes {
             node.stop().await;
@@ -141,8 +139,8 @@ impl Replicas {
     }
 }
 
-/// The addresses of the data directory, if it has some; else those asked for; else the default ones, if all are
-/// free; else free ones.
+/// Binds the first that applies: the addresses recorded in the data directory, the requested ones, the defaults if all
+/// are free, or any free ports.
 async fn listen(root: &Path, asked: &[HostPort]) -> Result<(Vec<TcpListener>, Vec<String>), Failure> {
     let file: PathBuf = root.join(ADDRESSES);
     let asked: Vec<&str> = asked.iter().map(HostPort::as_str).collect();

@@ -8,7 +8,7 @@ use clap::{ArgMatches, Error};
 
 use crate::plugin::typed;
 
-/// Words of other tools, and what to do here instead.
+/// Subcommands and flags of kubectl and etcdctl, each with a tip.
 const HABITS: [(&[&str], &str); 10] = [
     (&["get", "list", "ls"], "the noun comes first, as in `holdfast pool list` and `holdfast egress get NAME`"),
     (&["describe"], "`holdfast explain NAME` describes an object"),
@@ -28,7 +28,7 @@ const HABITS: [(&[&str], &str); 10] = [
         "an optional value follows its flag after =, as in --kubernetes=antrea",
     ),
 ];
-/// Words that would be meant as a subcommand of `grant`, and not as an owner.
+/// Words that the user probably means as a subcommand of `grant`, and not as an owner.
 const VERBS: [&str; 7] = ["show", "describe", "status", "delete", "remove", "rm", "revoke"];
 
 /// Adds a tip to an error, if there is one.

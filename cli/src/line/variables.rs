@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use clap::Command;
 
-/// A subcommand, a variable of another component that is mistaken for one of its own, and its own.
+/// A subcommand, another component's variable that is easily mistaken for its own, and the correct variable.
 const TWINS: [(&str, &str, &str); 5] = [
     ("agent", "HOLDFAST_EGRESS_GATEWAY", "HOLDFAST_AGENT_GATEWAY"),
     ("agent", "HOLDFAST_EGRESS_RESTART_LEASE", "HOLDFAST_RESTART_LEASE"),
@@ -18,7 +18,7 @@ const TWINS: [(&str, &str, &str); 5] = [
 const SIMILAR: f64 = 0.8;
 const PREFIX: &str = "HOLDFAST_";
 
-/// A warning for each variable that no subcommand reads, or that is set instead of its twin.
+/// Returns a warning for each variable that no subcommand reads, or that is set instead of the subcommand's own.
 pub fn unread(command: &Command, subcommand: Option<&str>) -> Vec<String> {
     let known = known(command);
     let warning = |name: &str| {

@@ -12,23 +12,22 @@ use super::folder::Folder;
 use super::location::Location;
 use super::progress::Progress;
 
-/// The pause between two rounds. The entries of about this time are lost with a cluster whose log is archived.
+/// The interval between two syncs. With log archiving, a disaster loses about this much of the log.
 const ROUND: Duration = Duration::from_secs(1);
-/// The pause after a failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// A snapshot that was asked for and is not there after this long is asked for again.
+/// A requested snapshot that has not appeared after this long is requested again.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
 
-/// What is archived, and where.
+/// The archive's location, schedule and retention.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The archive.
+    /// The directory or bucket.
     pub location: Location,
     /// Whether the log is archived, too.
     pub log: bool,
     /// A snapshot is taken when the archive's newest one is this old.
     pub period: Duration,
-    /// How many snapshots stay; at least 1.
+    /// The number of snapshots to keep; at least 1.
     pub keep: usize,
 }
 
@@ -37,12 +36,12 @@ pub struct Archiver {
     node: Node,
     options: Options,
     progress: Arc<Progress>,
-    /// When a snapshot was asked for that is not archived yet.
+    /// When the pending snapshot was requested.
     asked: Option<Instant>,
 }
 
 impl Archiver {
-    /// Begins to archive, for as long as the process runs.
+    /// Starts archiving, until the process exits.
     pub fn spawn(node: Node, options: Options) -> Arc<Progress> {
         let progress = Arc::new(Progress::default());
         tokio::spawn(Archiver { node, options, progress: progress.clone(), asked: None }.run());
@@ -113,13 +112,13 @@ impl Archiver {
         Ok(true)
     }
 
-    /// Archives this replica's newest snapshot, if it is sound. `before` is the archive's newest one.
+    /// Verifies and archives this replica's newest snapshot. `before` is the index of the archive's newest one.
     async fn put_snapshot(&mut self, folder: &mut Folder, before: Option<u64>) -> Result<(), ArchiveError> {
         let Some(file) = self.node.snapshot_file() else { return Ok(()) };
         let path = file.clone();
         let contents = tokio::task::spawn_blocking(move || Contents::read(&path)).await;
         let Contents { index, bytes, .. } = contents.map_err(std::io::Error::other)??;
-        // The log is to have no gap between the two.
+        // The archived log must have no gap between the two snapshots.
         if let Some(before) = before.filter(|_| self.options.log) {
             self.put_log(folder, before, index).await?;
         }

@@ -3,7 +3,7 @@
 /// Why an archive cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The directory or the bucket refuses something, or does not answer.
+    /// The directory or bucket returned an error, or timed out.
     #[error(transparent)]
     Store(#[from] object_store::Error),
     /// A file cannot be copied.

@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt;
 use super::error::ArchiveError;
 use super::location::Location;
 
-/// The parts of a snapshot that are on their way at a time. Each takes 10 MiB of memory.
+/// The number of snapshot parts that are uploaded concurrently. Each takes 10 MiB of memory.
 const PARTS_AT_ONCE: usize = 2;
 
 /// The archived objects of one Raft cluster: those that were listed, and those written since.
@@ -49,7 +49,7 @@ impl Folder {
         Ok(Folder { store, group: group.to_owned(), snapshots, segments })
     }
 
-    /// The last entry that the log has without a gap after this one.
+    /// The last index of the archived log that follows `from` without a gap.
     pub(super) fn reach(&self, from: u64) -> u64 {
         self.segments.iter().fold(from, |end, (first, last)| if *first <= end + 1 { end.max(*last) } else { end })
     }
@@ -87,7 +87,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Keeps the newest `keep` snapshots, and the log after the second newest, which stands in for a damaged newest.
+    /// Keeps the newest `keep` snapshots, and the log after the second newest, in case the newest is damaged.
     pub(super) async fn prune(&mut self, keep: usize) -> Result<(), ArchiveError> {
         let mut old = Vec::new();
         while self.snapshots.len() > keep

@@ -14,15 +14,14 @@ use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use super::error::ArchiveError;
 use crate::path;
 
-/// How often a request is repeated. The archiver tries again by itself, and counts its failures.
+/// Retries per request. The archiver also retries, and counts its failures.
 const RETRIES: usize = 3;
 /// How long a request may take with its body and its retries. The client's default of 30 s is too short for a large
 /// snapshot, and its variables cannot turn the limit off.
 const TRANSFER: Duration = Duration::from_hours(24);
-/// How long the server may be silent.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// Where an archive is.
+/// The location of an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     /// A directory. It has to exist, so that a volume that is not mounted is noticed.
@@ -80,7 +79,7 @@ impl Location {
     }
 }
 
-/// Limits silence and not the whole transfer, unless `AWS_TIMEOUT` and `AWS_READ_TIMEOUT` say otherwise.
+/// Sets a short read timeout and a long total one, unless `AWS_READ_TIMEOUT` and `AWS_TIMEOUT` are set.
 fn with_timeouts(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     for (key, limit) in [(ClientConfigKey::Timeout, TRANSFER), (ClientConfigKey::ReadTimeout, SILENCE)] {
         let key = AmazonS3ConfigKey::Client(key);
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_download_is_limited_by_silence_unless_the_user_limits_its_time() {
+    fn a_download_has_a_read_timeout_unless_the_user_sets_a_total_one() {
         let keys = [ClientConfigKey::Timeout, ClientConfigKey::ReadTimeout].map(AmazonS3ConfigKey::Client);
         let limits = |builder| {
             let builder = with_timeouts(builder);

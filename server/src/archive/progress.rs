@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 
-/// How the archive keeps up. Only the leader writes to the archive, so only its figures change.
+/// The archiver's last success and failure count. They change only on the leader.
 #[derive(Debug, Default)]
 pub struct Progress {
     last_success: Mutex<Option<SystemTime>>,

@@ -2,10 +2,10 @@
 
 use super::caller::Caller;
 
-/// The audit lines of one call, one for each object that it is about.
+/// The audit log lines of one RPC, one for each affected object.
 ///
-/// A change may be made although its call fails or its caller goes away. So the lines are also written if this is
-/// dropped, and then say that the result is unknown.
+/// A change may commit although its RPC fails or is cancelled. So dropping this also writes the lines, with the result
+/// `unknown`.
 pub struct Audit {
     caller: Caller,
     call: &'static str,
@@ -13,7 +13,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Begins before the call does anything.
+    /// Call this before the RPC has any effect.
     pub fn begin(caller: Caller, call: &'static str, objects: Vec<String>) -> Audit {
         Audit { caller, call, objects }
     }

@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use super::role::Role;
 
-/// Which users and groups have which role.
+/// The users and groups that are bound to each role.
 ///
 /// Without a file these are the groups `holdfast:nodes`, `holdfast:viewers`, `holdfast:operators` and `holdfast:admins`.
-/// With a file it alone counts.
+/// A file replaces these defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bindings {
@@ -24,7 +24,6 @@ pub struct Bindings {
     admin: Subjects,
 }
 
-/// Users and groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Subjects {
@@ -93,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_has_the_highest_of_their_roles() {
+    fn a_user_gets_the_highest_bound_role() {
         let bindings = Bindings::default();
         assert_eq!(bindings.role(&who("x", &["holdfast:viewers", "holdfast:admins"])), Some(Role::Admin));
         assert_eq!(bindings.role(&who("x", &["others"])), None);
@@ -105,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_another_key_is_refused_by_name() {
+    fn an_unknown_key_is_named_in_the_error() {
         for (text, word) in [("operators: {users: [a]}", "operators"), ("admin: {user: [a]}", "user"), ("- a", "")] {
             let why = read(text).expect_err(text).to_string();
             assert!(why.contains(word), "{why}");

@@ -8,18 +8,18 @@ use tonic::{Extensions, Status};
 
 use super::role::Role;
 
-/// What is known of a client once its connection is open.
+/// The peer of an accepted connection.
 #[derive(Clone, Debug)]
 pub struct Connected {
-    /// Its address, if the connection still has one.
+    /// The peer address, if it is still available.
     pub address: Option<SocketAddr>,
-    /// Who its certificate names, if it has shown one.
+    /// The identity in the client certificate, if one was presented.
     pub certificate: Option<Identity>,
     /// Notifies the listener that the client has authenticated.
     pub ticket: Ticket,
 }
 
-/// Who makes a call, as the services see it.
+/// The authenticated caller of an RPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The user; `None` without TLS.
@@ -32,12 +32,12 @@ pub struct Caller {
     pub node_uid: Option<String>,
     /// The UID of the caller's Pod, if a token names it.
     pub pod_uid: Option<String>,
-    /// Where the call comes from.
+    /// The caller's socket address.
     pub address: Option<SocketAddr>,
 }
 
 impl Caller {
-    /// Who makes this call. Without a guard before the service, everybody may do everything.
+    /// The caller of a request. Without a [`Guard`](super::Guard), every caller is an admin.
     pub fn of(extensions: &Extensions) -> Caller {
         let address = extensions.get::<Connected>().and_then(|connected| connected.address);
         extensions.get().cloned().unwrap_or(Caller {
@@ -50,7 +50,7 @@ impl Caller {
         })
     }
 
-    /// Refuses the call if it needs a higher role.
+    /// Rejects the RPC unless the caller has at least this role.
     pub fn must_be(&self, needed: Role, what: &str) -> Result<(), Status> {
         if self.role >= needed {
             return Ok(());
@@ -62,7 +62,7 @@ impl Caller {
         )))
     }
 
-    /// Refuses a question about another Node than the caller's own, or about all (`None`), if that is all it may ask.
+    /// Rejects a caller with the role `node` that accesses another Node, or all Nodes (`None`).
     pub fn may_ask_about(&self, node: Option<&str>) -> Result<(), Status> {
         if self.role > Role::Node || (node.is_some() && node == self.node.as_deref()) {
             return Ok(());

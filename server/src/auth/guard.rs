@@ -14,10 +14,9 @@ use super::bindings::Bindings;
 use super::caller::{Caller, Connected};
 use super::role::{Needs, Role, needs};
 
-/// How Kubernetes names the user that a Node is, before the name of the Node.
+/// The prefix of a Node's user name in Kubernetes.
 const NODE: &str = "system:node:";
 
-/// What a client has shown of itself.
 struct Presented {
     certificate: Option<Identity>,
     token: Option<String>,
@@ -34,7 +33,6 @@ impl Presented {
     }
 }
 
-/// Who a client has proved to be.
 struct Proved {
     identity: Identity,
     role: Option<Role>,
@@ -50,20 +48,20 @@ impl Proved {
     }
 }
 
-/// Decides who may make a call.
+/// Authenticates and authorizes RPCs.
 pub struct Guard {
     /// The organization (O) in the replicas' certificates. Raft clusters that share a CA each need their own.
     pub replicas: String,
-    /// Who has which role. This may change at any time.
+    /// The role bindings. They may be reloaded at any time.
     pub bindings: RwLock<Bindings>,
-    /// Finds out who a token names. `None`: only certificates count.
+    /// Authenticates bearer tokens. `None`: only certificates are accepted.
     pub tokens: Option<Tokens>,
     /// Checks tokens of the role `node` without the API server. `None`: they are checked like all others.
     pub node_tokens: Option<NodeTokens>,
 }
 
 impl Guard {
-    /// Who makes a call, or why it is refused.
+    /// Authenticates the caller and checks its role. Returns `None` for RPCs that need no role.
     async fn admit(&self, path: &str, shown: Presented) -> Result<Option<Caller>, Status> {
         let needed = needs(path);
         if needed == Needs::Nothing {
@@ -76,7 +74,7 @@ impl Guard {
                 let role = self.role(&identity);
                 Proved { identity, role, node, node_uid: None, pod_uid: None }
             }
-            // A Kubernetes API may put its users into groups of any name.
+            // Tokens are not accepted, because an API server can put its users into groups of any name.
             None if needed == Needs::Replica => {
                 return Err(Status::unauthenticated("a replica must present a client certificate"));
             }
@@ -96,7 +94,7 @@ impl Guard {
         };
         let Identity { user, groups } = identity;
         let Some(role) = role else {
-            // Every tenant can have tokens made. They must not push out those of users who have a role.
+            // Any tenant can request tokens. They must not evict the cached tokens of users who have a role.
             if let Some((tokens, token)) = self.tokens.as_ref().zip(shown.token) {
                 tokens.forget(&token);
             }
@@ -114,7 +112,7 @@ impl Guard {
         self.bindings.read().unwrap_or_else(PoisonError::into_inner).role(identity)
     }
 
-    /// Who a token names, and the Node of the Pod that it was made for.
+    /// Resolves a token to its user, and to the Node of the Pod that it is bound to.
     async fn by_token(&self, token: Option<&str>) -> Result<Proved, Status> {
         let (Some(token), Some(tokens)) = (token, &self.tokens) else {
             let token = if self.tokens.is_some() { " or a token" } else { "" };
@@ -140,13 +138,14 @@ impl Guard {
     }
 }
 
-/// Answers a call, or refuses it.
+/// Middleware that rejects unauthorized RPCs, and attaches the `Caller` to the others.
 pub async fn guard(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
     let (path, shown) = (request.uri().path().to_owned(), Presented::by(&request));
     match guard.admit(&path, shown).await {
         Ok(caller) => {
             if let Some(caller) = caller {
-                // All agents share a user. A certificate has counted since the handshake.
+                // All agents share a user, so the Node is part of the key. Clients with a certificate were registered
+                // at the handshake.
                 let client = || caller.user.iter().chain(&caller.node).cloned().collect::<Vec<_>>().join(" on ");
                 let connected = request.extensions().get::<Connected>().filter(|it| it.certificate.is_none());
                 if connected.is_some_and(|it| !it.ticket.authenticate(client)) {
@@ -160,7 +159,7 @@ pub async fn guard(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     }
 }
 
-/// Stands in for the guard without TLS, where any call is authorized and clients have only their IPs.
+/// The middleware without TLS: every RPC is authorized, and clients are identified by IP.
 pub async fn unguarded(request: Request, next: Next) -> Response {
     let is_closed =
         |it: &Connected| !it.ticket.authenticate(|| it.address.map(|at| at.ip().to_string()).unwrap_or_default());
@@ -183,7 +182,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a connection that has shown a token of this group stays open when an anonymous one needs its place.
+    /// Whether a connection with a token of this group stays open when an anonymous one competes for its slot.
     async fn outlasts_a_stranger(group: &'static str) -> bool {
         let review = move |_: http::Request<kube::client::Body>| async move {
             let user = json!({"username": "agent", "groups": [group]});
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_asks_about_itself_alone() {
+    async fn a_node_may_access_only_its_own_data() {
         let guard =
             Guard { replicas: "replicas".to_owned(), bindings: RwLock::default(), tokens: None, node_tokens: None };
         let caller = async |user: &str, group: &str| {

@@ -5,11 +5,11 @@ use std::fmt;
 /// A caller's permissions. Each role includes those before it, except that viewers and operators cannot act as agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Acts as the agent of the Node on which it runs, and reads that Node's Egress addresses and attachments.
+    /// Acts as the agent of the Node on which it runs, and reads that Node's egress IPs and attachments.
     Node,
     /// Reads everything.
     Viewer,
-    /// Changes what the ledger holds: grants, manifests, drains, pins.
+    /// Changes the ledger: grants, manifests, drains, pins.
     Operator,
     /// Changes the cluster itself: its settings, members and leader.
     Admin,
@@ -26,22 +26,22 @@ impl fmt::Display for Role {
     }
 }
 
-/// Who may make a call.
+/// The permission that an RPC requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
-    /// Anybody, so that a load balancer needs no certificate.
+    /// None, so that a load balancer's health check needs no certificate.
     Nothing,
-    /// Somebody with this role, or a higher one.
+    /// This role or a higher one.
     Role(Role),
-    /// Another replica of the cluster.
+    /// A replica's certificate.
     Replica,
-    /// Somebody with this role or a higher one, or a replica.
+    /// At least this role, or a replica's certificate.
     RoleOrReplica(Role),
 }
 
-/// Every call that a replica answers, by service.
+/// The permission of every RPC, by service.
 const CALLS: &[(&str, Needs, &[&str])] = &[
-    // `LedgerService` checks that a Node asks only about itself.
+    // `LedgerService` checks that a Node reads only its own data.
     ("holdfast.v1.Ledger", Needs::Role(Role::Node), &["ListEgresses", "ListAttachments", "Watch"]),
     // These two services themselves refuse viewers and operators, and a Node that acts for another one.
     ("holdfast.v1.Agent", Needs::Role(Role::Node), &["Heartbeat", "Attach", "Detach", "Leave"]),
@@ -64,7 +64,7 @@ const CALLS: &[(&str, Needs, &[&str])] = &[
             "DryRun",
         ],
     ),
-    // Settings need `Admin`, which `LedgerService::propose` checks, because all commands come by this call.
+    // Settings need `Admin`. `LedgerService::propose` checks that, because all commands use this RPC.
     ("holdfast.v1.Ledger", Needs::Role(Role::Operator), &["Propose"]),
     ("holdfast.v1.Cluster", Needs::Role(Role::Viewer), &["Status", "MemberList", "Check"]),
     // It writes to the log, and has every member read all its rows.
@@ -100,7 +100,7 @@ const CALLS: &[(&str, Needs, &[&str])] = &[
     ("grpc.reflection.v1.ServerReflection", Needs::Role(Role::Viewer), &["ServerReflectionInfo"]),
 ];
 
-/// Who may call `/SERVICE/METHOD`. A call that is not in the table needs the highest role, and then does not exist.
+/// The permission for `/SERVICE/METHOD`. An unknown RPC requires the admin role, and is then unimplemented.
 pub fn needs(path: &str) -> Needs {
     let call = path.strip_prefix('/').and_then(|path| path.split_once('/'));
     let is_in = |(service, method): (&str, &str)| {
@@ -120,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// The calls that some descriptors define.
+    /// The paths of the RPCs in a file descriptor set.
     fn defined(descriptors: &[u8]) -> BTreeSet<String> {
         let files = FileDescriptorSet::decode(descriptors).expect("descriptors").file;
         let services = files.iter().flat_map(|file| {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn every_call_is_in_the_table_and_no_other() {
+    fn the_permission_table_lists_exactly_the_defined_rpcs() {
         let mut expected = defined(FILE_DESCRIPTOR_SET);
         expected.extend(defined(tonic_health::pb::FILE_DESCRIPTOR_SET));
         let table =

@@ -76,11 +76,11 @@ pub struct Flags {
     /// Shared token. A replica bootstraps a Raft cluster only with replicas that have the same token
     #[arg(long, env = "HOLDFAST_CLUSTER_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub(super) cluster_token: Option<String>,
-    /// Placement policy for Egress IPs: sticky, spread or consistent-hash. Applies only at bootstrap; change it later
+    /// Placement policy for egress IPs: sticky, spread or consistent-hash. Applies only at bootstrap; change it later
     /// with `holdfast settings set` [default: sticky]
     #[arg(long, env = "HOLDFAST_POLICY")]
     pub(super) policy: Option<String>,
-    /// Maximum Egress IPs on a Node without the annotation node.antrea.io/max-egress-ips. Applies only at bootstrap;
+    /// Maximum egress IPs on a Node without the annotation node.antrea.io/max-egress-ips. Applies only at bootstrap;
     /// change it later with `holdfast settings set` [default: 255]
     #[arg(long, env = "HOLDFAST_DEFAULT_CAPACITY", value_name = "0..255")]
     pub(super) default_capacity: Option<u32>,
@@ -105,11 +105,11 @@ pub struct Flags {
         help_heading = "Kubernetes"
     )]
     pub(super) kubernetes: Option<Mode>,
-    /// How long a Node may be not Ready before its Egress IPs fail over, counted from the last transition of its Ready
+    /// How long a Node may be not Ready before its egress IPs fail over, counted from the last transition of its Ready
     /// condition [default: 0s]
     #[arg(long, env = "HOLDFAST_NODE_GRACE", value_name = "DURATION", help_heading = "Kubernetes")]
     pub(super) node_grace: Option<String>,
-    /// How long a recovered Node must stay Ready before it can host Egress IPs again [default: 0s]
+    /// How long a recovered Node must stay Ready before it can host egress IPs again [default: 0s]
     #[arg(long, env = "HOLDFAST_NODE_STABLE", value_name = "DURATION", help_heading = "Kubernetes")]
     pub(super) node_stable: Option<String>,
     /// Rate limit for status writes to the Kubernetes API, in bytes per second over all objects, 64KiB to 1GiB. It
@@ -126,17 +126,17 @@ pub struct Flags {
     /// Warning Events to repeat, 1s to 1m [default: 1m]
     #[arg(long, env = "HOLDFAST_RECHECK_PERIOD", value_name = "DURATION", help_heading = "Kubernetes")]
     pub(super) recheck_period: Option<String>,
-    /// Have the node agents host Egress IPs and SNAT their traffic. Requires --kubernetes=standalone [default: off]
+    /// Have the node agents host egress IPs and SNAT their traffic. Requires --kubernetes=standalone [default: off]
     #[arg(long, env = "HOLDFAST_EGRESS_GATEWAY", value_enum, value_name = "SETTING", help_heading = "Egress gateway")]
     pub(super) egress_gateway: Option<Gateway>,
-    /// How long a Node may use its Egress IPs after a heartbeat, 1s to 10m. A longer lease survives longer pauses, and
+    /// How long a Node may use its egress IPs after a heartbeat, 1s to 10m. A longer lease survives longer pauses, and
     /// delays failover by as much. Without witnesses, keep it above twice --election-max [default: 3s]
     #[arg(long, env = "HOLDFAST_EGRESS_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
     pub(super) egress_lease: Option<String>,
-    /// Longest lease that an agent may request to keep its Egress IPs across a restart, 0s to 10m [default: 60s]
+    /// Longest lease that an agent may request to keep its egress IPs across a restart, 0s to 10m [default: 60s]
     #[arg(long, env = "HOLDFAST_EGRESS_RESTART_LEASE", value_name = "DURATION", help_heading = "Egress gateway")]
     pub(super) egress_restart_lease: Option<String>,
-    /// If this percentage of the agents, and at least two, become unreachable at once, their Egress IPs are not
+    /// If this percentage of the agents, and at least two, become unreachable at once, their egress IPs are not
     /// reassigned, 1 to 100 [default: 50]
     #[arg(long, env = "HOLDFAST_EGRESS_VANISH_SHARE", value_name = "PERCENT", help_heading = "Egress gateway")]
     pub(super) egress_vanish_share: Option<usize>,
@@ -203,7 +203,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// What is not given here is taken from the file.
+    /// Fills the unset options from the configuration file.
     pub(super) fn over(self, file: Flags) -> Flags {
         macro_rules! first {
             ($($field:ident)*) => { Flags { config: self.config, $($field: self.$field.or(file.$field)),* } };
@@ -240,13 +240,13 @@ impl From<Mode> for holdfast_bridge::session::Mode {
     }
 }
 
-/// Which Nodes host Egress IPs.
+/// Which Nodes host egress IPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Gateway {
-    /// Egress IPs are assigned to Nodes, but no agent hosts them
+    /// No agent hosts the egress IPs that are assigned to Nodes
     Off,
-    /// Any Node whose agent has an active session can host Egress IPs, even if it is not Ready
+    /// Any Node whose agent has an active session can host egress IPs, even if it is not Ready
     On,
     /// A Node must also be Ready
     ReadyNodes,

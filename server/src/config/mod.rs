@@ -24,23 +24,21 @@ use crate::security::SecurityConfig;
 use crate::wire::{self, Wire};
 use crate::{archive, logging, path};
 
-/// The default of `--listen`.
 const LISTEN: &str = "127.0.0.1:7601";
-/// The least `--entry-bytes` and `--waiting-bytes`. Hardly a command fits into less, so a unit is missing.
+/// The minimum of `--entry-bytes` and `--waiting-bytes`. Few commands fit into less, so a smaller value lacks its unit.
 const COMMAND_BYTES: u64 = 1 << 10;
-/// The default of `--replica-organization`.
 const REPLICAS: &str = "holdfast:replicas";
 
 /// Initial ledger settings, applied when the Raft cluster is bootstrapped.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seed {
-    /// Placement policy for Egress IPs.
+    /// Placement policy for egress IPs.
     pub policy: Option<Policy>,
-    /// Maximum Egress IPs on a Node without a capacity annotation.
+    /// Maximum egress IPs on a Node without a capacity annotation.
     pub default_capacity: Option<u32>,
 }
 
-/// The checked configuration of a replica.
+/// The validated configuration of a replica.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The Raft node.
@@ -57,9 +55,9 @@ pub struct Config {
     pub kubernetes: Option<Options>,
     /// The Egress gateway, if enabled.
     pub gateway: Option<GatewayOptions>,
-    /// Where metrics and health are served over HTTP, if anywhere.
+    /// The HTTP listen address for metrics and health probes, if enabled.
     pub metrics_listen: Option<String>,
-    /// Where traces are sent, if anywhere.
+    /// The OTLP collector, if tracing is enabled.
     pub otlp_endpoint: Option<String>,
     /// TLS and roles. `None`: plain text.
     pub security: Option<SecurityConfig>,
@@ -70,7 +68,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the file, if one is named, puts environment and flags over it, and checks every value.
+    /// Reads the configuration file, if any, overrides it with variables and flags, and validates every value.
     pub fn load(flags: Flags) -> Result<Config, Error> {
         let file = match &flags.config {
             Some(path) => read_file(path)?,
@@ -94,7 +92,7 @@ fn missing(key: &str, why: &str) -> Error {
     Error::Config(format!("{key}: missing: {why} ({})", places(key)))
 }
 
-/// Where a value can be given.
+/// Lists the flag, the variable and the file key of an option, for error messages.
 fn places(key: &str) -> String {
     format!("--{key}, HOLDFAST_{}, or {key} in the config file", key.replace('-', "_").to_uppercase())
 }
@@ -103,18 +101,16 @@ fn required<T>(key: &str, value: Option<T>) -> Result<T, Error> {
     value.ok_or_else(|| missing(key, "it is required"))
 }
 
-/// Parses the text of a key. The parser's error says what is allowed.
+/// Parses an option's value. The parser's error says what is allowed.
 fn parsed<T, E: Display>(key: &str, text: &str, parse: impl FnOnce(&str) -> Result<T, E>) -> Result<T, Error> {
     parse(text).map_err(|allowed| refuse(key, format!("{text:?}"), &allowed.to_string()))
 }
 
-/// A duration, which may be zero.
 fn span(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
     let parse = |text: &str| duration::parse(text).map(Duration::from_millis).ok_or(duration::ALLOWED);
     text.map_or(Ok(default), |text| parsed(key, text, parse))
 }
 
-/// A duration above zero.
 fn period(key: &str, text: Option<&str>, default: Duration) -> Result<Duration, Error> {
     Some(span(key, text, default)?).filter(|it| !it.is_zero()).ok_or_else(|| refuse(key, "0s", "at least 1ms"))
 }
@@ -410,7 +406,7 @@ fn bytes(size: Option<ByteSize>, default: usize) -> usize {
     size.map_or(default, |size| usize::try_from(size.0).unwrap_or(usize::MAX))
 }
 
-/// A name that `holdfast member` can refer to.
+/// Validates the name of a Raft member.
 pub fn member_name(text: &str) -> Result<String, String> {
     if text != text.trim() || text.contains("$(") {
         return Err("a name without spaces around it, and with variables written out".to_owned());
@@ -507,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_the_file_may_not_have_is_named() {
+    fn an_unknown_key_in_the_file_is_named() {
         let error = toml::from_str::<Flags>("data_dir = \"x\"").expect_err("must be refused").to_string();
         assert!(error.contains("data_dir") && error.contains("data-dir"), "{error}");
     }

@@ -7,11 +7,11 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// Messages made ready ahead of the client.
+/// The number of messages that are buffered for the client.
 const AHEAD: usize = 1;
 
-/// Sends the messages, and holds the permit meanwhile. A client that takes no message for as long as `patience` gets an
-/// error instead of the rest, so that it cannot keep the permit and the data of the messages.
+/// Streams the messages while holding the permit. A client that reads nothing for `idle_timeout` gets an error instead
+/// of the rest, so that it cannot hold the permit and the messages' memory forever.
 pub fn stream<T: Send + 'static>(
     messages: impl Iterator<Item = T> + Send + 'static,
     permit: OwnedSemaphorePermit,
@@ -36,7 +36,7 @@ pub fn stream<T: Send + 'static>(
         drop(end.send(None));
     });
     let end = stream::once(ended).filter_map(|ended| {
-        // The sender went away without an end: the task panicked.
+        // The sender was dropped without a result: the task panicked.
         let error = ended.unwrap_or_else(|_| Some(Status::internal("the stream ended early")));
         std::future::ready(error.map(Err))
     });
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_does_not_keep_up_gets_an_error_and_holds_nothing() {
+    async fn a_slow_client_gets_an_error_and_releases_its_permit() {
         let permits = Arc::new(Semaphore::new(1));
         let permit = permits.clone().try_acquire_owned().expect("it is free");
         let slow = stream(0..5, permit, Duration::from_millis(1));

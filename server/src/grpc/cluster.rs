@@ -27,20 +27,19 @@ use crate::auth::{Audit, Caller};
 use crate::wire::words::time;
 use crate::wire::{self, Within};
 
-/// The most findings that `Check` lists.
+/// The maximum number of findings that `Check` returns.
 const FINDINGS_MAX: usize = 1_000;
-/// Rows of the ledger in memory that are checked at a time.
+/// The number of in-memory rows that are checked per batch.
 const CHECK_ROWS: usize = 256;
-/// One check at a time: each makes a second ledger of all rows.
+/// Each check builds a second ledger from all rows.
 const CHECKS: usize = 1;
-/// The bytes of a snapshot in one message.
 const SNAPSHOT_PART_BYTES: usize = 256 << 10;
-/// How long a replica may take to learn of a change of members that it was asked for.
+/// How long a replica waits to apply a membership change that it has forwarded to the leader.
 const CATCH_UP: Duration = Duration::from_secs(10);
-/// A clock that differs by more from the ledger's is worth a warning, milliseconds.
+/// A larger skew between this replica's clock and the ledger's causes a warning.
 const SKEW_MAX_MS: u64 = 60_000;
 
-/// Answers for one replica.
+/// `holdfast.v1.Cluster`.
 pub struct ClusterService<R> {
     replica: R,
     kubernetes: Option<Kubernetes>,
@@ -49,12 +48,11 @@ pub struct ClusterService<R> {
 }
 
 impl<R: Replica> ClusterService<R> {
-    /// The service of this replica with its certificates, and of the bridge beside it.
     pub fn new(replica: R, kubernetes: Option<Kubernetes>, credentials: Option<Arc<Credentials>>) -> ClusterService<R> {
         ClusterService { replica, kubernetes, credentials, checks: Arc::new(Semaphore::new(CHECKS)) }
     }
 
-    /// Makes a change, and returns the status of this replica after it.
+    /// Changes the membership, and returns this replica's status afterwards.
     async fn change(
         &self,
         change: MemberChange,
@@ -98,17 +96,15 @@ impl<R: Replica> ClusterService<R> {
     }
 }
 
-/// The name of a member in a request.
 fn name(name: String) -> Result<String, Status> {
     wire::name("name", name).map(|name| name.to_string()).map_err(status::invalid)
 }
 
-/// The address of a member in a request.
 fn address(address: String) -> Result<String, Status> {
     wire::host_and_port("address", address).map_err(status::invalid)
 }
 
-/// Does long work off the runtime, one piece at a time. Other callers wait for their turn until their deadline.
+/// Runs blocking work while holding a permit. Other callers wait for the permit until their deadline.
 async fn in_turn<T: Send + 'static>(
     turns: &Arc<Semaphore>,
     until: Instant,
@@ -118,7 +114,7 @@ async fn in_turn<T: Send + 'static>(
     let Ok(Ok(permit)) = permit else {
         return Err(status::overloaded("check at a time", CHECKS));
     };
-    // The work goes on when the caller goes away, and keeps the permit until it is done.
+    // The work continues if the RPC is cancelled, and holds the permit until it is done.
     let done = tokio::task::spawn_blocking(move || {
         let done = work();
         drop(permit);
@@ -127,7 +123,6 @@ async fn in_turn<T: Send + 'static>(
     done.await.map_err(|error| Status::internal(format!("the check failed: {error}")))
 }
 
-/// A node id.
 fn id(node: u64) -> String {
     format!("{node:016x}")
 }
@@ -162,7 +157,7 @@ fn voter_warning(status: &ReplicaStatus) -> Option<String> {
     })
 }
 
-/// Who blocks the upgrade of the cluster version.
+/// Describes what blocks the upgrade of the cluster version.
 fn held_back(by: &HeldBack) -> String {
     match by {
         HeldBack::Member { name, known: Some(known) } => format!("{name} supports cluster version {known}"),
@@ -190,7 +185,7 @@ fn role(role: Role) -> &'static str {
     }
 }
 
-/// Nobody reaches a replica that was started at another address, until the membership has the new address.
+/// A replica that was restarted at another address is unreachable until the membership has the new address.
 fn address_warning(status: &ReplicaStatus) -> Option<String> {
     let ReplicaStatus { name, address, .. } = status;
     let known = &status.members.iter().find(|member| member.id.node == status.node)?.id.address;
@@ -242,7 +237,7 @@ fn warnings(status: &ReplicaStatus) -> Vec<String> {
     warnings
 }
 
-/// When the first of these certificates expires.
+/// The earliest expiry of these certificates.
 fn expiry(credentials: &Credentials) -> String {
     let since = credentials.expires().duration_since(UNIX_EPOCH).unwrap_or_default();
     time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
@@ -252,9 +247,9 @@ fn hexadecimal(digest: u128) -> String {
     format!("{digest:032x}")
 }
 
-/// Everything wrong with a store, and its digest as recomputed if it could be.
+/// Checks the store's invariants, and recomputes its digest if possible.
 fn check(store: &Arc<Store>) -> v1::CheckResponse {
-    // The ledger in memory, some rows at a time: entries of the log wait during each part.
+    // Check the in-memory ledger in batches, because each batch blocks applying log entries.
     let mut findings = Vec::new();
     let mut after = None;
     while findings.len() < FINDINGS_MAX {
@@ -265,8 +260,8 @@ fn check(store: &Arc<Store>) -> v1::CheckResponse {
         }
         after = last;
     }
-    // The rows on disk, and the ledger made from them. Entries go on meanwhile, but all figures here are of the same
-    // one.
+    // Check the rows on disk, and a ledger built from them. Entries are applied meanwhile, but all figures here belong
+    // to the same one.
     let (meta, recomputed_digest) = match store.check() {
         Ok(found) => {
             let digest = hexadecimal(found.digest);
@@ -326,7 +321,7 @@ impl<R: Replica> Service for ClusterService<R> {
             clock_skew_ms: status.clock_skew_ms.unwrap_or(0),
             free_disk_bytes: status.free_bytes,
             rules: Some(v1::RulesStatus {
-                // Of the same entry as the digest.
+                // From the same entry as the digest.
                 in_force: meta.rules,
                 known: status.rules.known,
                 held_back: status.rules.held_back.iter().map(held_back).collect(),
@@ -457,7 +452,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_check_at_a_time_and_the_next_waits_for_its_turn_until_its_deadline() {
+    async fn a_second_check_waits_for_the_permit_until_its_deadline() {
         let turns = Arc::new(Semaphore::new(CHECKS));
         let soon = || Instant::now() + Duration::from_millis(20);
         let late = || Instant::now() + Duration::from_mins(1);
@@ -474,7 +469,7 @@ mod tests {
             (refused.code(), refused.message()),
             (Code::ResourceExhausted, "limit reached: at most 1 check at a time")
         );
-        // The caller goes away; its work goes on, and keeps the permit.
+        // The caller is cancelled; its work continues and holds the permit.
         first.abort();
         assert!(in_turn(&turns, soon(), || ()).await.is_err());
         let second = in_turn(&turns, late(), || 2);

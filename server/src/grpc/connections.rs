@@ -21,10 +21,10 @@ use tokio_util::either::Either;
 use super::Security;
 use crate::auth::Connected;
 
-/// How long a client is waited for at an end: to close its side, or to agree on TLS with a server that stops.
+/// How long to wait for a client to close its side, or to finish its TLS handshake during shutdown.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The connections that a listener accepts. With `security`, each comes after its TLS handshake on `runtime`.
+/// Accepts connections. With `security`, each is yielded after its TLS handshake, which runs on `runtime`.
 ///
 /// After `stop` the listener closes, and the stream ends with the connections that clients have opened by then.
 pub(super) fn incoming(
@@ -106,11 +106,10 @@ impl Handshakes {
     }
 }
 
-/// One connection.
 pub(super) struct Connection {
     stream: Either<Socket<TcpStream>, Box<TlsStream<Socket<TcpStream>>>>,
     client: Connected,
-    /// Runs from when this side has ended.
+    /// Starts when this side has shut down.
     linger: Option<Pin<Box<Sleep>>>,
 }
 
@@ -156,8 +155,8 @@ impl AsyncWrite for Connection {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
-    /// Ends this side, and discards what arrives until the client ends its own. A socket that is closed earlier answers
-    /// with a reset, by which the client may lose the last answers: RFC 9112, section 9.6.
+    /// Shuts down this side, and discards incoming data until the client closes its own. A socket that is closed
+    /// earlier sends a reset, and the client may lose the last responses: RFC 9112, section 9.6.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Connection { stream, linger, .. } = self.get_mut();
         if linger.is_none() {
@@ -183,7 +182,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_in_the_backlog_of_a_server_that_stops_is_served_and_waited_for() {
+    async fn a_client_in_the_listen_backlog_is_served_during_shutdown() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port on loopback");
         let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
         client.write_all(b"never read").await.expect("it is open");

@@ -4,21 +4,21 @@ use std::time::{Duration, Instant};
 
 use tonic::metadata::MetadataMap;
 
-/// For a call without a deadline.
+/// The timeout of an RPC without a deadline.
 pub const DEFAULT: Duration = Duration::from_secs(10);
-/// No call gets more: what waits holds memory.
+/// The longest timeout, because a waiting RPC holds memory.
 pub const MAX: Duration = Duration::from_mins(1);
-/// The server gives up this much earlier than the client, at most, so that its answer with the reason still arrives.
+/// The server times out up to this much earlier than the client, so that its error still arrives.
 const MARGIN: Duration = Duration::from_millis(50);
 
-/// When to give up on a call with this metadata. A `grpc-timeout` that cannot be read counts as none.
+/// The deadline of an RPC. An invalid `grpc-timeout` is ignored.
 pub fn deadline(metadata: &MetadataMap) -> Instant {
     let asked = metadata.get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse);
     let timeout = asked.unwrap_or(DEFAULT).min(MAX);
     Instant::now() + timeout.saturating_sub((timeout / 10).min(MARGIN))
 }
 
-/// One to eight digits and a unit.
+/// Parses a `grpc-timeout`: one to eight digits and a unit.
 fn parse(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {

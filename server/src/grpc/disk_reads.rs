@@ -8,11 +8,11 @@ use tonic::Status;
 
 use super::status;
 
-/// Reads at a time in this process. Entries of the log are applied by the same pool of threads, and must not wait
-/// behind a thousand readers.
+/// Limits concurrent reads. Log entries are applied on the same thread pool, and must not queue behind a thousand
+/// readers.
 static AT_A_TIME: Semaphore = Semaphore::const_new(64);
 
-/// Reads off the threads that answer calls.
+/// Runs a read on the blocking thread pool.
 pub async fn read<T: Send + 'static>(
     store: Arc<Store>,
     read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,

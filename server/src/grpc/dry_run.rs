@@ -22,13 +22,13 @@ use super::{disk_reads, export, proposal, status};
 use crate::wire::words::time;
 use crate::wire::{answer, change, required};
 
-/// Dry runs at a time on one replica: each holds a copy of the ledger.
+/// Concurrent dry runs on one replica. Each holds a copy of the ledger.
 const DRY_RUNS_MAX: usize = 2;
-/// The changes of one dry run, by which its copy grows. So many addresses take some hundred MiB.
+/// Limits the growth of a dry run's copy. This many addresses take a few hundred MiB.
 const CHANGES_MAX: usize = 1_000_000;
-/// The bytes of all its requests: as many as manifests may have.
+/// The total size of a dry run's requests. Manifests have the same limit.
 const BYTES_MAX: usize = 64 << 20;
-/// How long a client may take to send a request, or to take a response.
+/// How long a client may take to send a request, or to read a response.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a dry run may keep others waiting.
 const LIFETIME: Duration = Duration::from_mins(5);
@@ -45,14 +45,14 @@ impl Default for Limit {
 }
 
 impl Limit {
-    /// Waits for a turn: most dry runs take milliseconds.
+    /// Waits for a permit, because most dry runs take milliseconds.
     pub async fn admit(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, Status> {
         let permit = timeout_at(deadline.into(), Arc::clone(&self.0).acquire_owned()).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| status::overloaded("dry runs at a time", DRY_RUNS_MAX))
     }
 }
 
-/// Answers the requests of one dry run, and holds the permit meanwhile.
+/// Serves the requests of one dry run while holding the permit.
 pub fn serve<R: Replica>(
     replica: &R,
     bridged: bool,
@@ -81,7 +81,7 @@ pub fn serve<R: Replica>(
 struct Session {
     sender: mpsc::Sender<DryRunResponse>,
     bridged: bool,
-    /// How many were sent.
+    /// The number of changes sent.
     changes: usize,
 }
 
@@ -97,7 +97,7 @@ impl Session {
         let clock = ledger.tables().clock();
         let mut run = DryRun::new(ledger, header.index, now);
         let header = v1::Header { revision: clock.revision, time: time(clock.time), ..header };
-        // What is due happens with or without the client's commands, and is not reported as their effect.
+        // Work that is already due happens regardless of the client's commands, so it is not reported as their effect.
         let mut is_due = true;
         while is_due {
             (run, is_due) = step(run, |run| run.resume().is_some()).await?;
@@ -154,7 +154,7 @@ impl Session {
         let tables = run.ledger().tables();
         let header = v1::Header { revision: tables.clock().revision, ..v1::Header::default() };
         let follows = tables.adoption().map(|row| row.mode.to_string());
-        // The empty part ends the answer, and has the header even if there is no item.
+        // A final empty part ends the response, and has the header even if there is no item.
         let parts: Vec<_> = chunks(items.into_iter(), ITEMS_PER_MESSAGE).chain([Vec::new()]).collect();
         for items in parts {
             let more = !items.is_empty();
@@ -169,7 +169,7 @@ impl Session {
     }
 }
 
-/// Works on the copy, off the threads that answer calls.
+/// Runs work on the ledger's copy on the blocking thread pool.
 async fn step<T: Send + 'static>(
     mut run: DryRun,
     work: impl FnOnce(&mut DryRun) -> T + Send + 'static,

@@ -14,12 +14,12 @@ use super::views::{self, Unplaced};
 use crate::wire::words::counted;
 use crate::wire::{self, Invalid, Wire};
 
-/// The most addresses of a named owner that are listed.
+/// The maximum number of addresses listed for a named owner.
 const ADDRESSES_MAX: usize = 1_000;
-/// The most waiters, holders or blocks that a text names.
+/// The maximum number of waiters, holders or blocks named in one text.
 const NAMED_MAX: usize = 10;
 
-/// The name asked for, and of which kind.
+/// The name to explain, and its kind, which may be empty.
 #[derive(Debug)]
 pub struct Question {
     what: String,
@@ -27,7 +27,6 @@ pub struct Question {
 }
 
 impl Question {
-    /// The question of a request.
     pub fn of(what: String, kind: String) -> Result<Question, Invalid> {
         let kinds =
             ["", "Address", "Pool", "IPPool", "ExternalIPPool", "StatefulSet", "Pod", "Egress", "Node", "Owner"];
@@ -40,8 +39,8 @@ impl Question {
         Ok(Question { what, kind })
     }
 
-    /// Refuses a text that was meant as an address, and says how to write it. A name may look like one, so this is only
-    /// for a question that has no answer.
+    /// Rejects a malformed address, and says how to write it. A name may look like one, so call this only if nothing
+    /// was found.
     pub fn check_address(&self) -> Result<(), Invalid> {
         match address::parse(&self.what) {
             Err(bad) if self.is_of("Address") && bad != BadAddress::NoAddress => {
@@ -51,7 +50,6 @@ impl Question {
         }
     }
 
-    /// Whether it is about things of this kind.
     fn is_of(&self, kind: &str) -> bool {
         self.kind.is_empty() || self.kind == kind || (self.kind == "Pool" && kind.ends_with("IPPool"))
     }
@@ -89,7 +87,7 @@ impl Question {
         if self.is_of("Owner") {
             found.extend(of_owner(ledger, &name));
         }
-        // The ledger has no index of what others allocate, so all grants are read, but only if nothing else was found.
+        // Addresses of other allocators have no index. Finding them scans all grants, so it is the last resort.
         if found.is_empty()
             && self.is_of("Pod")
             && ledger.tables().adoption().is_some_and(|row| row.mode == Mode::Antrea)
@@ -99,7 +97,7 @@ impl Question {
         found
     }
 
-    /// The Pods to which Antrea gave addresses that no reservation holds.
+    /// Explains the Pods that have addresses from Antrea outside any reservation.
     fn observed(&self, ledger: &Ledger) -> Vec<v1::Explanation> {
         let mut pods: BTreeMap<String, Vec<v1::HeldAddress>> = BTreeMap::new();
         for (address, row) in ledger.tables().grants().iter() {
@@ -166,7 +164,7 @@ fn of_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     Some(v1::Explanation { pools: vec![shown], ..about(&id.kind.to_message(), &id.name, text) })
 }
 
-/// The Namespaces that hold most of a pool, and how much each holds: ` (top Namespaces: shop 8, web 3)`.
+/// Lists the Namespaces that hold the most addresses of a pool: ` (top Namespaces: shop 8, web 3)`.
 fn shares(ledger: &Ledger, id: &PoolId) -> String {
     let mut shares: Vec<(&Name, u64)> = ledger.held_by_namespaces(id).collect();
     shares.sort_by_key(|(_, held)| std::cmp::Reverse(*held));
@@ -174,7 +172,7 @@ fn shares(ledger: &Ledger, id: &PoolId) -> String {
     if named.is_empty() { String::new() } else { format!(" (top Namespaces: {})", named.join(", ")) }
 }
 
-/// Who holds addresses that a pool no longer gives, as `10.0.0.7 by vm`, and how many more there are.
+/// Lists the holders in a pool's retired ranges, as `10.0.0.7 by vm`, and says how many more there are.
 fn still_held(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String>, String) {
     let tables = ledger.tables();
     let ranges = tables.retired().get(id).into_iter().flat_map(|row| &row.ranges);
@@ -259,7 +257,7 @@ fn holds(addresses: &[v1::HeldAddress]) -> String {
     }
 }
 
-/// A named owner with its addresses, if it holds any.
+/// Returns `None` if the owner holds no address.
 fn of_owner(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
     let addresses = views::all_held(ledger, ledger.addresses_of_owner(name).into_iter().take(ADDRESSES_MAX));
     let text = format!("holds {}", holds(&addresses));

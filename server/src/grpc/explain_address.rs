@@ -13,7 +13,7 @@ use super::lost_pods::is_gone;
 use super::views::{self, Unplaced};
 use crate::wire::words::{interface_of, time};
 
-/// The explanation of a thing. The text continues a sentence that begins with its name.
+/// `text` continues a sentence that begins with the object's kind and name.
 pub fn about(kind: &str, name: &impl ToString, text: impl std::fmt::Display) -> v1::Explanation {
     let (kind, name) = (kind.to_owned(), name.to_string());
     let text = if kind == "Address" { format!("{name} {text}") } else { format!("{kind} {name} {text}") };
@@ -33,14 +33,14 @@ pub fn of_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
         Some(row) => of_held(ledger, address, &row),
         None => of_free(ledger, address),
     };
-    // An address stays kept if its pool goes: R19.11.
+    // An address stays reserved after its pool is deleted: R19.11.
     if explanation.addresses.is_empty()
         && ledger.pool_with(address).is_none()
         && let Some(users) = users(ledger, address)
     {
         explanation.text = format!("{}; {users}", explanation.text);
     }
-    // The ledger does not grant static addresses, so an Egress may use one whatever is true of it otherwise.
+    // The ledger does not allocate static IPs, so an Egress may use one regardless of its state.
     let egresses = ledger.tables().egresses().iter();
     for (name, _) in
         egresses.filter(|(_, row)| row.items.iter().any(|item| item.pool.is_none() && item.asked == Some(address)))
@@ -78,7 +78,7 @@ fn of_held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation 
     v1::Explanation { addresses: vec![held], nodes, ..about("Address", &address, text) }
 }
 
-/// Names the pool that has an address, wants it, had it, or leaves it out.
+/// Names the pool that contains the address, has it in a pending spec, has retired it, or excludes it.
 fn of_free(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     let tables = ledger.tables();
     let has = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
@@ -105,7 +105,7 @@ fn of_free(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     v1::Explanation { pools: views::pool(ledger, pool).into_iter().collect(), ..about("Address", &address, text) }
 }
 
-/// Why a pool does not give an address that its spec mentions: R2.2 to R2.6, R17.3.
+/// Why a pool never allocates an address that its spec covers: R2.2 to R2.6, R17.3.
 fn left_out(put: &PutPool, address: IpAddr) -> Option<&'static str> {
     if pool_spec::gateway(put) == Some(address) {
         return Some("it is the gateway");
@@ -121,7 +121,7 @@ fn left_out(put: &PutPool, address: IpAddr) -> Option<&'static str> {
     })
 }
 
-/// Why a free address of a pool may not be given to everybody.
+/// Describes any restriction on a pool's free address: withheld, in cool-down, or headroom.
 fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
     let last = "it is allocated to others only when no other address is free";
     let cooling = ledger.tables().cooling().get(&address);
@@ -149,7 +149,7 @@ fn free(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
     }
 }
 
-/// The attachments and the lost Pods of an address, if it has any. It is kept for them when it is freed: R19.9.
+/// Describes the attachments and lost Pods of an address. A released address stays reserved for them: R19.9.
 fn users(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let attached = ledger.attachments_of(address).map(|(id, row)| {
         let ends = if is_gone(ledger, &row.pod) {
@@ -164,7 +164,7 @@ fn users(ledger: &Ledger, address: IpAddr) -> Option<String> {
     (!all.is_empty()).then(|| all.join("; "))
 }
 
-/// Which Pods that are gone may still run with an address, and what ends that: R19.6.
+/// Describes the deleted Pods that may still be using an address, and until when: R19.6.
 fn lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let row = ledger.tables().lost().get(&address)?;
     let pod = |it: &LostPod| {
@@ -172,7 +172,7 @@ fn lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
         format!("Pod {} on {node}", views::pod_name(&it.pod))
     };
     let pods = row.pods.iter().map(pod).collect::<Vec<_>>().join(" and ");
-    // What has ended already is only still to be taken by the next entry.
+    // A deadline of 0 has passed already, and only waits for the next entry.
     let until = ledger.lost_until(address).filter(|until| *until > 0);
     let until = until.map(|until| format!(", or at {} at the latest", time(until))).unwrap_or_default();
     Some(format!(
@@ -181,9 +181,9 @@ fn lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
     ))
 }
 
-/// Where an address of an Egress is, or what it waits for.
+/// Describes the Node that an egress IP is assigned to, or why it has none.
 pub fn placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
-    // The ledger has only the decision, which agents may not have realised.
+    // The ledger has only the assignment, which the agents may not have applied yet.
     let (on, hint) = match ledger.liveness() {
         Liveness::Kubelet => ("on", ""),
         Liveness::Session | Liveness::Both => ("assigned to", "; `holdfast egress list` shows which Node hosts it"),
@@ -200,7 +200,7 @@ pub fn placement(ledger: &Ledger, it: &v1::EgressAddress) -> String {
     }
 }
 
-/// Whether each Node is eligible to host an Egress IP, and if not, why.
+/// Whether each Node is eligible to host an egress IP, and if not, why.
 pub fn answers(ledger: &Ledger, address: IpAddr) -> Vec<v1::NodeAnswer> {
     let there = ledger.tables().placements().get(&address).map(|row| &row.node);
     let nodes = ledger.explain_address(address).unwrap_or_default().nodes;
@@ -209,7 +209,7 @@ pub fn answers(ledger: &Ledger, address: IpAddr) -> Vec<v1::NodeAnswer> {
             (Some(why), true) => format!("{why}, current Node"),
             (Some(why), false) => why.to_string(),
             (None, true) => "current Node".to_owned(),
-            // A Node that could host an address without a Node has no point on the ring of `consistent-hash`.
+            // If an unassigned IP has an eligible Node, that Node has no point on the ring of `consistent-hash`.
             (None, false) if there.is_none() => "NotOnRing".to_owned(),
             (None, false) => "eligible".to_owned(),
         };

@@ -9,25 +9,25 @@ use serde::Serialize;
 
 use crate::wire::Wire;
 
-/// Items as JSON. Each is made when the one before it was sent.
+/// JSON items, serialized lazily as they are sent.
 pub type Items = Box<dyn Iterator<Item = String> + Send>;
 
 fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("the keys of all maps are texts")
 }
 
-/// A copy of every row, taken at once, as pairs of key and row.
+/// Copies all rows atomically, and runs `read` on the same state.
 pub fn rows<T>(store: &Store, read: impl FnOnce(&Ledger) -> T) -> (T, Vec<(Key, Row)>) {
     let (read, tables) = store.read(|ledger| (read(ledger), ledger.tables().clone()));
     (read, tables.rows().collect())
 }
 
-/// The rows themselves, or the pools and Egresses that they make, as Kubernetes will hold them.
+/// Serializes the raw rows, or the pools and Egresses as Kubernetes objects.
 pub fn items(rows: Vec<(Key, Row)>, as_rows: bool, cluster: &str) -> Items {
     if as_rows {
         return Box::new(rows.into_iter().map(|pair| json(&pair)));
     }
-    // A ledger of its own: the replica's goes on meanwhile.
+    // Use a private ledger, so that the replica's is not blocked.
     let ledger = Ledger::from_rows(rows).expect("the rows of a ledger make one");
     Box::new(status::list(&ledger, cluster).items.into_iter().map(|object| json(&object)))
 }
@@ -50,7 +50,7 @@ pub fn declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
     all.filter_map(declaration).collect()
 }
 
-/// A digest of what was declared of a row, without what the ledger made of it. Two releases may disagree: then an
+/// A digest of a row's declared spec, without the state that the ledger derives. Two releases may disagree: then an
 /// object seems to be redeclared, and `apply --prune` does not delete it.
 fn digest(tables: &Tables, key: &Key, row: &Row) -> String {
     let declared = match (key, row) {

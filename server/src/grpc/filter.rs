@@ -26,7 +26,6 @@ pub fn concerns(event: &Event, subject: &Subject) -> bool {
         }
 }
 
-/// Whether an event is about the declaration of a subject.
 fn declares(event: &Event, subject: &Subject) -> bool {
     let (Event::Put(object) | Event::Deleted(object) | Event::Waits { object, .. } | Event::Met { object, .. }) = event
     else {
@@ -41,7 +40,6 @@ fn declares(event: &Event, subject: &Subject) -> bool {
     }
 }
 
-/// The address that an event is about, if it is about one.
 fn address_of(event: &Event) -> Option<IpAddr> {
     match event {
         Event::Granted { address, .. }
@@ -61,7 +59,7 @@ fn address_of(event: &Event) -> Option<IpAddr> {
     }
 }
 
-/// The present, former and claimed holders of the address that an event is about.
+/// The current, previous and claimed holders of an event's address.
 fn holders(event: &Event) -> impl Iterator<Item = &Holder> {
     let (one, other) = match event {
         Event::Granted { holder, .. } | Event::Released { holder, .. } => (Some(holder), None),

@@ -20,20 +20,20 @@ use super::status::{invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
 
-/// How long an agent may take to say who it is.
+/// How long an agent may take to send its `Hello`.
 const HELLO: Duration = Duration::from_secs(5);
-/// The most events that wait for the term's task, and the most orders that wait for one agent.
+/// The capacities of the queue to the leader term's task, and of the queue to each agent.
 const EVENTS_MAX: usize = 1_024;
 const ORDERS_MAX: usize = 1_024;
-/// The most characters of a reason that an agent gives. It may become a part of a status.
+/// The maximum characters in a reason from an agent, which may end up in a status.
 const REASON_MAX: usize = 512;
 const WARNINGS_MAX: usize = 8;
-/// The most BGP sessions of one Node that are shown. A Node usually has two.
+/// The maximum number of BGP sessions shown for a Node. It usually has two.
 const BGP_PEERS_MAX: usize = 64;
-/// How often a replica that has lost its quorum looks whether its term is over.
+/// How often a replica without a quorum checks whether its term is over.
 const TERM_CHECK: Duration = Duration::from_secs(1);
 
-/// The task of the term, while this replica leads.
+/// The channel to the term's task, while this replica is the leader.
 type Leading = Option<mpsc::Sender<Event>>;
 
 pub struct GatewayService {
@@ -44,7 +44,7 @@ pub struct GatewayService {
 }
 
 impl GatewayService {
-    /// Also returns the work of a leader. Dropping that ends all streams.
+    /// Also returns the leader's task. Dropping it ends all streams.
     pub fn new(
         node: Node,
         mode: Option<Mode>,
@@ -58,7 +58,7 @@ impl GatewayService {
         (GatewayService { node: node.clone(), gateway: served, leading }, Box::pin(lead(node, gateway, sender)))
     }
 
-    /// Asks the task of the term.
+    /// Sends a query to the term's task, and waits for its response.
     async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<Option<T>>) -> Event) -> Result<T, Status> {
         if !self.node.read(may_serve_agents) {
             return Err(unavailable("the gateway waits for the import of existing allocations", None));
@@ -120,7 +120,7 @@ async fn await_adoption(node: &Node) {
     }
 }
 
-/// Waits until this replica leads, and then passes on what the agent sends.
+/// Waits until this replica is the leader, then forwards the agent's reports to the term's task.
 async fn relay(
     mut leading: watch::Receiver<Leading>,
     hello: Hello,
@@ -147,7 +147,7 @@ async fn relay(
     term.send(Event::Received { node, stream, report: None }).await.ok()
 }
 
-/// Bounds the texts of a report that may become a part of a status.
+/// Truncates a report's texts and strips control characters, because they may end up in a status.
 fn sanitise(report: &mut v1::NodeReport) {
     let mut reasons: Vec<_> =
         report.carried.iter_mut().map(|it| &mut it.obstacle).chain([&mut report.trouble]).collect();

@@ -13,12 +13,12 @@ use super::views::pod_name;
 use crate::wire::words::{interface_of, time};
 use crate::wire::{Invalid, Subject, answer, change};
 
-/// An answer names at most so many cuts.
+/// The maximum number of trimmed histories in a response.
 const CUTS_MAX: usize = 10;
-/// How far a time that is asked for may be ahead, because the caller's clock may be.
+/// How far in the future a requested time may be, to allow for the caller's clock skew.
 const AHEAD_MAX: Millis = 60_000;
 
-/// The intervals of a subject, the latest first, and what they may lack.
+/// A subject's intervals, newest first, and the history's coverage.
 pub fn intervals(store: &Store, of: &Subject, search: Search) -> Result<(Vec<store::Interval>, Coverage), StoreError> {
     let find = |whose: Whose<'_>| Ok((store.intervals(whose, search)?, store.history_coverage(whose)?));
     let no_uid = || Name::from("");
@@ -38,7 +38,7 @@ pub fn intervals(store: &Store, of: &Subject, search: Search) -> Result<(Vec<sto
     find(Whose::Owner(&owner_text(&holder)))
 }
 
-/// The time that a request asks for. `ledger` is the ledger's time.
+/// Parses the requested time. `ledger` is the ledger's current time.
 pub fn at(text: &str, ledger: Millis) -> Result<Option<Millis>, Invalid> {
     if text.is_empty() {
         return Ok(None);
@@ -49,7 +49,7 @@ pub fn at(text: &str, ledger: Millis) -> Result<Option<Millis>, Invalid> {
     at.map(Some).ok_or_else(|| Invalid::new("at", text, format!("an RFC 3339 time from 1970 until now, {}", time(now))))
 }
 
-/// What an answer may lack, at a time or at all.
+/// Converts the history's gaps and cuts to a message. With `at`, only those that affect that time.
 pub fn coverage(it: Coverage, at: Option<Millis>) -> v1::HistoryCoverage {
     let gaps = it.gaps.iter().rev().filter(|gap| at.is_none_or(|at| (gap.from..=gap.to).contains(&at)));
     let gaps = gaps.map(|gap| v1::history_coverage::Gap {
@@ -71,7 +71,7 @@ pub fn coverage(it: Coverage, at: Option<Millis>) -> v1::HistoryCoverage {
     }
 }
 
-/// What a request asks the history of.
+/// Parses the subject, and rejects kinds that have no history.
 pub fn subject(of: v1::Reference) -> Result<Subject, Invalid> {
     let allowed = "Address, StatefulSet with an ordinal, Pod, Egress, Node, Owner, Observed";
     let kind = of.kind.clone();
@@ -81,7 +81,7 @@ pub fn subject(of: v1::Reference) -> Result<Subject, Invalid> {
     }
 }
 
-/// The revision that the intervals of a part began before.
+/// The page's intervals began before this revision.
 pub fn before(part: &Part) -> Result<Option<Revision>, Invalid> {
     match part.after.as_str() {
         "" => Ok(None),
@@ -89,8 +89,8 @@ pub fn before(part: &Part) -> Result<Option<Revision>, Invalid> {
     }
 }
 
-/// An interval with its token, the revision at which it began. Intervals whose beginning is no longer known come last,
-/// all on one page.
+/// An interval with its page token, the revision at which it began. Intervals whose beginning is no longer known come
+/// last, all on one page.
 pub fn item(it: &store::Interval) -> (String, v1::Interval) {
     let message = v1::Interval { from: it.from.as_ref().map(end), to: it.to.as_ref().map(end), ..what(&it.subject) };
     (it.from.as_ref().map_or(0, |edge| edge.revision).to_string(), message)

@@ -15,24 +15,24 @@ use tokio::time::Instant;
 
 use crate::wire::words::{phases, time};
 
-/// The most objects that a list of problems names.
+/// The maximum number of objects in a list of problems.
 const LISTED_MAX: usize = 100;
 
-/// The bridge beside a replica.
+/// A handle to the state of a replica's Kubernetes bridge.
 #[derive(Clone)]
 pub struct Kubernetes {
-    /// Who else writes the objects.
+    /// Whether Holdfast runs standalone or alongside Antrea.
     pub mode: Mode,
-    /// The bridge's own account of its state.
+    /// The state that the bridge reports.
     pub report: Arc<Report>,
-    /// The Pods, while this replica leads.
+    /// The Pod cache, while this replica is the leader.
     pub pods: Arc<PodView>,
-    /// The Egress gateway, if agents realise Egresses.
+    /// The egress gateway, if enabled.
     pub gateway: Option<Arc<Gateway>>,
 }
 
 impl Kubernetes {
-    /// Its state now. `adoption`: the ledger's row on the first start.
+    /// The bridge's current status. `adoption` is the ledger's record of the import at first start.
     pub fn status(&self, adoption: Option<&AdoptionRow>) -> v1::KubernetesStatus {
         let state = self.report.state();
         let lanes = lanes(&state);
@@ -69,7 +69,7 @@ impl Kubernetes {
         }
     }
 
-    /// What the bridge does now, in one line.
+    /// The bridge's phase, in one line.
     pub fn line(&self) -> String {
         let state = self.report.state();
         match &state.phase {

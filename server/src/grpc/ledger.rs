@@ -29,21 +29,21 @@ use crate::wire::{Invalid, Subject, Wire, Within, answer, required};
 
 /// Items in one message of `Export` and `Declarations`.
 const ITEMS_PER_MESSAGE: usize = 1_000;
-/// Calls of `Export` and `Declarations` at a time: each holds a copy of every row.
+/// Concurrent calls of `Export` and `Declarations`. Each holds a copy of every row.
 const EXPORTS_MAX: usize = 2;
-/// How long a client of these may take for one message.
+/// How long a client of these calls may take to read one message.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Watches at a time on one replica.
+/// Concurrent watches on one replica.
 const WATCHES_MAX: usize = 1_000;
 
 type Answer<T> = Result<Response<T>, Status>;
 type Streamed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Answers for one replica.
+/// `holdfast.v1.Ledger`.
 pub struct LedgerService<R> {
     replica: R,
     name: String,
-    /// A bridge is beside the replica: until it begins to adopt, commands that choose addresses are refused.
+    /// Whether a Kubernetes bridge runs. Until its import begins, commands that allocate addresses are rejected.
     bridged: bool,
     dry_runs: dry_run::Limit,
     exports: Arc<Semaphore>,
@@ -52,14 +52,13 @@ pub struct LedgerService<R> {
 }
 
 impl<R: Replica> LedgerService<R> {
-    /// The service of the replica of this name. Watches end when `stopping` turns true. `bridged`: a bridge to the
-    /// Kubernetes API is beside it.
+    /// `name` is the replica's name. Watches end when `stopping` turns true.
     pub fn new(replica: R, name: String, bridged: bool, stopping: watch::Receiver<bool>) -> LedgerService<R> {
         let (exports, watches) = (Arc::new(Semaphore::new(EXPORTS_MAX)), Arc::new(Semaphore::new(WATCHES_MAX)));
         LedgerService { replica, name, bridged, dry_runs: dry_run::Limit::default(), exports, watches, stopping }
     }
 
-    /// Waits until a read may be answered. Gives the header, without the revision and time that the read itself adds.
+    /// Waits for the read index unless `stale`. Returns the header without revision and time, which the read adds.
     async fn header(&self, metadata: &MetadataMap, stale: bool) -> Result<v1::Header, Status> {
         if !stale {
             self.replica.read_index(deadline(metadata)).await.map_err(|error| status::read(&error))?;
@@ -74,7 +73,7 @@ impl<R: Replica> LedgerService<R> {
         })
     }
 
-    /// Reads the ledger as a request asks to.
+    /// Reads the ledger with the requested consistency.
     async fn read<T>(
         &self,
         metadata: &MetadataMap,
@@ -86,7 +85,7 @@ impl<R: Replica> LedgerService<R> {
         Ok((Some(header), read))
     }
 
-    /// Reads a part of a list: the header, the items, and the token of the next part.
+    /// Reads one page of a list. Returns the header, the items and the next page token.
     async fn list<T>(
         &self,
         metadata: &MetadataMap,
@@ -99,7 +98,6 @@ impl<R: Replica> LedgerService<R> {
         Ok((header, items, next_page_token))
     }
 
-    /// Reads from disk, off the threads that answer calls.
     async fn stored<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
@@ -107,7 +105,7 @@ impl<R: Replica> LedgerService<R> {
         disk_reads::read(self.replica.store(), read).await
     }
 
-    /// Sends items that are made from a copy of the ledger, as fast as the client takes them.
+    /// Streams items from a copy of the ledger, as fast as the client reads them.
     async fn stream<T: Message + 'static, M: Send + 'static, I: Iterator<Item = T> + Send + 'static>(
         &self,
         metadata: &MetadataMap,
@@ -127,7 +125,7 @@ impl<R: Replica> LedgerService<R> {
     }
 }
 
-/// The header of what is read from this ledger.
+/// Sets a header's revision and time from the ledger.
 fn at(header: v1::Header, ledger: &Ledger) -> v1::Header {
     let clock = ledger.tables().clock();
     v1::Header { revision: clock.revision, time: time(clock.time), ..header }
@@ -312,13 +310,13 @@ impl<R: Replica> Service for LedgerService<R> {
     }
 }
 
-/// What the field `of` names.
+/// Parses the request field `of`.
 fn subjects(of: Vec<v1::Reference>) -> Result<Vec<Subject>, Status> {
     let read = |(at, of): (usize, v1::Reference)| Subject::of(of).within(&format!("of[{at}]"));
     of.into_iter().enumerate().map(read).collect::<Result<_, _>>().map_err(status::invalid)
 }
 
-/// The settings in effect, as they would be put.
+/// Converts the current settings to a command that sets all of them.
 fn all(settings: &Settings) -> PutSettings {
     PutSettings {
         policy: Some(settings.policy),

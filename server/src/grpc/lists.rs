@@ -16,7 +16,7 @@ use crate::wire::{Invalid, Subject, Wire, Within};
 /// The items of one page, and the token of the next page.
 pub type Page<T> = (Vec<T>, String);
 
-/// The range that begins after one key, but not below another.
+/// The key range that starts after `after`, but not below `least`.
 fn behind<K: Ord>(after: Option<K>, least: Option<K>) -> (Bound<K>, Bound<K>) {
     let first = match (after, least) {
         (Some(after), least) if least.as_ref().is_none_or(|least| after >= *least) => Bound::Excluded(after),
@@ -26,7 +26,7 @@ fn behind<K: Ord>(after: Option<K>, least: Option<K>) -> (Bound<K>, Bound<K>) {
     (first, Bound::Unbounded)
 }
 
-/// The keys of two tables in order, each once.
+/// Merges two sorted key sequences without duplicates.
 fn union<'a, K: Ord + 'a>(
     one: impl Iterator<Item = &'a K>,
     other: impl Iterator<Item = &'a K>,
@@ -43,17 +43,16 @@ fn union<'a, K: Ord + 'a>(
     })
 }
 
-/// The cost of reading a row, which is higher if it is shown.
+/// Adds the cost of reading a row, which is higher if it is returned.
 fn cost<K, T>(key: K, item: Option<T>) -> (K, usize, Option<T>) {
     (key, if item.is_some() { page::ITEM } else { 1 }, item)
 }
 
-/// A name, unless it is empty.
 fn optional(name: &str) -> Option<Name> {
     (!name.is_empty()).then(|| Name::from(name))
 }
 
-/// A token that is two pieces.
+/// Splits a page token into its two parts.
 fn pair(part: &Part) -> Result<Option<(&str, &str)>, Invalid> {
     if part.after.is_empty() {
         return Ok(None);
@@ -61,7 +60,7 @@ fn pair(part: &Part) -> Result<Option<(&str, &str)>, Invalid> {
     part.after.split_once('\n').map(Some).ok_or_else(|| part.bad_token())
 }
 
-/// Pools by kind and name; of one kind or of one name, if that is given.
+/// Lists pools by kind and name. Empty filters match all.
 pub fn pools(ledger: &Ledger, part: &Part, kind: &str, name: &str) -> Result<Page<v1::Pool>, Invalid> {
     let kind = (!kind.is_empty()).then(|| PoolKind::from_message(kind.to_owned())).transpose().within("kind")?;
     let after = pair(part)?.map(|(kind, name)| {
@@ -79,8 +78,7 @@ pub fn pools(ledger: &Ledger, part: &Part, kind: &str, name: &str) -> Result<Pag
     Ok(part.fill_from(shown, |id| format!("{}\n{}", id.kind.to_message(), id.name)))
 }
 
-/// Reservations by namespace and name; of one namespace, if that is given. One that is asked for by name comes with its
-/// ordinals, part by part.
+/// Lists reservations by namespace and name. A reservation requested by name includes its ordinals, page by page.
 pub fn reservations(
     ledger: &Ledger,
     part: &Part,
@@ -97,7 +95,7 @@ pub fn reservations(
     let rows = rows.take_while(|(id, _)| namespace.is_empty() || *id.namespace == *namespace);
     let shown = rows.map(|(id, row)| {
         let shown = views::reservation(ledger, id, row);
-        // Showing it reads all its addresses and Pods.
+        // Converting it reads all its addresses and Pods.
         (id, page::ITEM + (shown.addresses + shown.pods) as usize, Some(shown))
     });
     Ok(part.fill_from(shown, |id| format!("{}\n{}", id.namespace, id.name)))
@@ -117,7 +115,7 @@ fn with_ordinals(ledger: &Ledger, part: &Part, id: &StatefulSetId) -> Result<Pag
             ..v1::Reservation::default()
         },
     };
-    // As many as a page may read, and one more that says whether the list goes on.
+    // Read one ordinal more than a page may hold, to learn whether more follow.
     let part = Part { size: part.size.min(page::ITEMS), after: String::new() };
     let ordinals = views::ordinals(ledger, (id, row), after, part.size + 1);
     let (ordinals, next) = part.fill(ordinals.into_iter().map(|it| (it.ordinal.to_string(), it)));
@@ -125,7 +123,7 @@ fn with_ordinals(ledger: &Ledger, part: &Part, id: &StatefulSetId) -> Result<Pag
     Ok((vec![shown], next))
 }
 
-/// Egresses by name; with an address on a Node, or of a pool, or of one name, if that is given.
+/// Lists Egresses by name, optionally filtered by Node, pool or name.
 pub fn egresses(ledger: &Ledger, part: &Part, request: &v1::ListEgressesRequest) -> Page<v1::Egress> {
     let v1::ListEgressesRequest { node, pool, name, .. } = request;
     let tables = ledger.tables();
@@ -142,7 +140,7 @@ pub fn egresses(ledger: &Ledger, part: &Part, request: &v1::ListEgressesRequest)
     part.fill_from(shown, ToString::to_string)
 }
 
-/// Nodes by name. A Node requested by name includes its Egress IPs.
+/// Nodes by name. A Node requested by name includes its egress IPs.
 pub fn nodes(ledger: &Ledger, part: &Part, name: &str) -> Page<v1::Node> {
     let rows = ledger.tables().nodes().range(behind(optional(&part.after), optional(name)));
     let rows = rows.take_while(|(key, _)| name.is_empty() || ***key == *name);
@@ -154,8 +152,8 @@ pub fn nodes(ledger: &Ledger, part: &Part, name: &str) -> Page<v1::Node> {
     part.fill_from(shown, ToString::to_string)
 }
 
-/// Attachments by Node, container and interface; of one Node, if that is given. The token is JSON, because the ledger
-/// takes any text as the id of a container.
+/// Lists attachments by Node, container and interface, optionally for one Node. The page token is JSON, because the
+/// ledger accepts any text as a container ID.
 pub fn attachments(ledger: &Ledger, part: &Part, node: &str) -> Result<Page<v1::Attachment>, Invalid> {
     let after = (!part.after.is_empty()).then(|| serde_json::from_str::<AttachmentId>(&part.after));
     let after = after.transpose().map_err(|_| part.bad_token())?;
@@ -166,7 +164,7 @@ pub fn attachments(ledger: &Ledger, part: &Part, node: &str) -> Result<Page<v1::
     Ok(part.fill_from(shown, |id| serde_json::to_string(id).expect("an id consists of texts")))
 }
 
-/// Addresses held that concern all of these subjects, ascending.
+/// Lists the held addresses that match all of these subjects, in ascending order.
 pub fn addresses(ledger: &Ledger, part: &Part, of: &[Subject]) -> Result<Page<v1::HeldAddress>, Invalid> {
     let after: Option<IpAddr> =
         (!part.after.is_empty()).then(|| part.after.parse()).transpose().map_err(|_| part.bad_token())?;
@@ -183,7 +181,7 @@ pub fn addresses(ledger: &Ledger, part: &Part, of: &[Subject]) -> Result<Page<v1
     Ok(part.fill_from(shown, ToString::to_string))
 }
 
-/// Whether an address held is one of a subject: itself, its pool, its holder, the Pod that uses it, or its Node.
+/// Whether a subject is this held address, its pool, its holder, the Pod that uses it, or its Node.
 fn concerns(ledger: &Ledger, subject: &Subject, address: IpAddr, row: &GrantRow) -> bool {
     match (subject, &row.holder) {
         (Subject::Address(only), _) => *only == address,

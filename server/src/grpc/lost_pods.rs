@@ -9,7 +9,7 @@ use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::{Ledger, Store};
 
-/// How many attachments are read at a time. Entries of the log wait meanwhile.
+/// Attachments read per batch. Each batch blocks applying log entries.
 const ROWS_AT_A_TIME: usize = 256;
 
 /// Whether the ledger has recorded the end of a Pod that still has an attachment.
@@ -27,7 +27,7 @@ pub fn lost_pod_addresses(store: &Store) -> usize {
     addresses.len()
 }
 
-/// Adds the addresses of the next attachments whose Pods are gone. Returns the last attachment that it read.
+/// Scans one batch of attachments, and adds the addresses of those whose Pods are gone. Returns the last ID read.
 fn add_attached(ledger: &Ledger, after: Bound<AttachmentId>, addresses: &mut BTreeSet<IpAddr>) -> Option<AttachmentId> {
     let mut last = None;
     for (id, row) in ledger.tables().attachments().range((after, Bound::Unbounded)).take(ROWS_AT_A_TIME) {

@@ -67,25 +67,23 @@ use same_cluster::SameCluster;
 pub use transport::ServeError;
 pub use usage::{Census, Waiters};
 
-/// How long calls in progress may go on once the server is to stop.
+/// How long in-flight RPCs may continue after shutdown begins.
 pub const GRACE: Duration = Duration::from_secs(8);
-/// How often we look whether the replica is ready.
 const READY_CHECK: Duration = Duration::from_secs(1);
 
-/// How a server proves who it is, and knows its clients.
+/// A server's TLS credentials and access control.
 #[derive(Clone)]
 pub struct Security {
-    /// The certificate of the replica, and the authorities of its clients.
+    /// The replica's certificate, and the CAs of its clients.
     pub credentials: Arc<Credentials>,
-    /// Who may call what.
+    /// Authenticates and authorizes RPCs.
     pub guard: Arc<Guard>,
 }
 
-/// Serves a replica on a listener, to clients and to the other replicas, until `shutdown` resolves; then
-/// lets calls in progress come to an end.
+/// Serves clients and the other replicas on a listener until `shutdown` resolves, then drains in-flight RPCs.
 ///
-/// `kubernetes`: the bridge beside the replica, if there is one. `security`: without it, connections are in plain text,
-/// and whoever reaches the listener may do everything.
+/// `kubernetes` is the replica's bridge, if any. Without `security`, connections are plaintext, and anyone who reaches
+/// the listener has full access.
 ///
 /// The futures are boxed, so that the server is compiled here, and not again for each caller.
 pub fn serve(
@@ -125,7 +123,7 @@ async fn serve_node(
     serve_replica(node, kubernetes, security, more, listener, shutdown).await
 }
 
-/// Serves any replica, with more services than those of the contract.
+/// Serves the `Ledger`, `Cluster`, health and reflection services, and those that `more` adds.
 async fn serve_replica<R: Replica>(
     replica: R,
     kubernetes: Option<Kubernetes>,
@@ -148,7 +146,7 @@ async fn serve_replica<R: Replica>(
         .add_service(ClusterServer::with_interceptor(cluster, SameCluster(replica.clone())))
         .add_service(health_service)
         .add_service(reflection);
-    // The guard comes before this, so that those whom it refuses make no spans.
+    // The guard runs before the tracing layer, so that rejected RPCs create no spans.
     let routes = crate::traces::traced(more(routes)).into_axum_router();
     let routes = Routes::from(match guard {
         Some(guard) => routes.layer(middleware::from_fn_with_state(guard, crate::auth::guard)),
@@ -164,7 +162,7 @@ async fn serve_replica<R: Replica>(
             });
             ended
         } => ended,
-        // Clients that keep their calls open beyond the grace are cut off.
+        // RPCs that outlast the grace period are aborted.
         () = async {
             stopped(stopping).await;
             tokio::time::sleep(GRACE).await;
@@ -179,7 +177,7 @@ async fn stopped(mut stopping: Receiver<bool>) {
     drop(stopping.wait_for(|stopping| *stopping).await);
 }
 
-/// Says whether the services serve: while the replica is ready, and not once it stops.
+/// Reports `SERVING` while the replica is ready and not shutting down.
 async fn report_health<R: Replica>(replica: R, health: HealthReporter, stopping: Receiver<bool>) {
     set_serving(&health, false).await;
     let follow = async {
@@ -190,7 +188,7 @@ async fn report_health<R: Replica>(replica: R, health: HealthReporter, stopping:
                 set_serving(&health, ready).await;
                 serving = ready;
             }
-            // The replica may be ready at once: look again after a pause.
+            // `ready` may return at once, so sleep between checks.
             tokio::time::sleep(if serving { READY_CHECK } else { READY_CHECK / 10 }).await;
         }
     };

@@ -11,10 +11,9 @@ use tokio::sync::watch;
 
 use super::replica::Replica;
 
-/// How often we look whether a snapshot asked for is there.
 const SNAPSHOT_CHECK: Duration = Duration::from_millis(20);
-/// How often we ask for it again. openraft 0.9.25 drops the request while it writes another snapshot, which may be too
-/// old (`SnapshotHandler::trigger_snapshot`).
+/// How often the request for a snapshot is repeated. openraft 0.9.25 drops it while it writes another snapshot, which
+/// may be too old (`SnapshotHandler::trigger_snapshot`).
 const SNAPSHOT_REPEAT: Duration = Duration::from_secs(1);
 
 impl Replica for Node {

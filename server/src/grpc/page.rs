@@ -5,31 +5,30 @@ use prost::Message;
 
 use crate::wire::Invalid;
 
-/// The largest page.
+/// The maximum page size.
 pub const MAX: usize = 10_000;
-/// The page of a caller that names no size.
+/// The default page size.
 const DEFAULT: usize = 1_000;
-/// A page ends early at this size, bytes, so that it stays below the 4 MiB that every client takes.
+/// A page ends early at this size, so that it stays below gRPC's default message limit of 4 MiB.
 const BYTES: usize = 2 << 20;
-/// A page ends early when it has cost this much. Entries of the log wait while it is read. A row that is read and not
-/// shown costs 1.
+/// A page ends early at this read cost, because reading it blocks applying log entries. A row that is read but not
+/// returned costs 1.
 const READ: usize = 16_384;
-/// The cost of an item that is shown.
+/// The read cost of a returned item.
 pub const ITEM: usize = 32;
-/// Items that a page holds at most for the sake of [`READ`].
+/// The most items that fit into [`READ`].
 pub const ITEMS: usize = READ / ITEM;
 
-/// Which part of a list is asked for.
+/// The requested page of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// How many items at most.
+    /// The maximum number of items.
     pub size: usize,
-    /// The token of the last item of the page before; empty for the first page.
+    /// The token of the previous page's last item; empty for the first page.
     pub after: String,
 }
 
 impl Part {
-    /// What a request asks for.
     pub fn of(read: v1::Read) -> Result<Part, Invalid> {
         let size = match read.page_size as usize {
             0 => DEFAULT,
@@ -39,13 +38,13 @@ impl Part {
         Ok(Part { size, after: read.page_token })
     }
 
-    /// The first items, and the token of the last one if there are more.
+    /// Returns the first items, and the token of the last one if more follow.
     pub fn fill<T: Message>(&self, items: impl Iterator<Item = (String, T)>) -> (Vec<T>, String) {
         self.fill_from(items.map(|(token, item)| (token, 0, Some(item))), String::clone)
     }
 
-    /// The same, of rows that are read while entries of the log wait: the key of each, the cost of reading it, and the
-    /// item, if it is to be shown. The page may have fewer items than asked for, even none, though there are more.
+    /// Fills a page from rows that are read under the ledger's lock. Each has a key, a read cost, and an item unless it
+    /// is filtered out. The page may be short or even empty although more items follow.
     pub fn fill_from<K, T: Message>(
         &self,
         rows: impl Iterator<Item = (K, usize, Option<T>)>,
@@ -68,13 +67,12 @@ impl Part {
         (filled, String::new())
     }
 
-    /// The error for a token that no page gave.
     pub fn bad_token(&self) -> Invalid {
         Invalid::new("read.page_token", &self.after, "empty, or the next_page_token of the previous page")
     }
 }
 
-/// Cuts items into messages of at most `size` items and about 2 MiB.
+/// Splits items into messages of at most `size` items and about 2 MiB.
 pub fn chunks<T: Message>(items: impl Iterator<Item = T>, size: usize) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.peekable();
     std::iter::from_fn(move || {
@@ -114,14 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_bounded_in_what_is_read_for_it() {
+    fn a_page_is_bounded_in_read_cost() {
         let part = Part { size: 1_000, after: String::new() };
         let shown = |n: usize| part.fill_from((0..n).map(|i| (i, ITEM, Some("x".to_owned()))), usize::to_string);
         assert_eq!((shown(ITEMS).0.len(), shown(ITEMS).1.as_str()), (ITEMS, ""));
         assert_eq!((shown(ITEMS + 1).0.len(), shown(ITEMS + 1).1), (ITEMS, (ITEMS - 1).to_string()));
         let (page, next) = part.fill_from((0..=READ).map(|i| (i, 1, None::<String>)), usize::to_string);
         assert_eq!((page.len(), next), (0, (READ - 1).to_string()));
-        // One that costs more than a page may is a page of its own.
+        // An item that exceeds the cost limit gets a page of its own.
         let large = (0..2).map(|i| (i, 2 * READ, Some("x".to_owned())));
         assert_eq!(part.fill_from(large, usize::to_string), (vec!["x".to_owned()], "0".to_owned()));
     }

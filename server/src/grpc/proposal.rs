@@ -10,12 +10,12 @@ use super::replica::Replica;
 use super::status;
 use crate::wire::{Invalid, Wire, Within, answer};
 
-/// Commands in one request. An entry of the log holds a little more.
+/// Commands in one request. A log entry holds slightly more.
 pub const COMMANDS_MAX: usize = 256;
-/// How often we look whether earlier work is done. Its last entry may change nothing that could be watched.
+/// Pending work is polled, because its last entry may change nothing that could be watched.
 const WORK_CHECK: Duration = Duration::from_millis(2);
 
-/// Fills in what a request leaves to the ledger.
+/// Infers the pool kind of grants that name none.
 pub fn fill_in(ledger: &Ledger, request: &mut v1::ProposeRequest) {
     for command in &mut request.commands {
         if let Some(v1::command::Action::Grant(grant)) = &mut command.action
@@ -26,16 +26,16 @@ pub fn fill_in(ledger: &Ledger, request: &mut v1::ProposeRequest) {
     }
 }
 
-/// The commands as the ledger's cluster version can take them.
+/// Adapts commands to the ledger's cluster version.
 pub fn fitted(ledger: &Ledger, commands: Vec<Command>) -> Vec<Command> {
     let version = ledger.tables().clock().rules;
     commands.into_iter().map(|command| Command { action: rules::fitted(command.action, version), ..command }).collect()
 }
 
-/// Refuses commands that come too early. Else says of each whether it declares a new object.
+/// Rejects allocations before the import has begun. Returns for each command whether it declares a new object.
 pub fn admit(ledger: &Ledger, commands: &[Command], bridged: bool) -> Result<Vec<bool>, Status> {
     if bridged && ledger.tables().adoption().is_none() && commands.iter().any(|command| chooses(&command.action)) {
-        // Once the adoption has begun, the ledger itself refuses such commands until it ends.
+        // Once the import has begun, the ledger itself rejects such commands until it ends.
         return Err(status::refused(
             "the controller is still importing existing allocations from Kubernetes: try again later",
         ));
@@ -73,7 +73,6 @@ pub fn add_cause(
     result
 }
 
-/// The commands of a request.
 pub fn commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
     let number = request.commands.len();
     if number == 0 || number > COMMANDS_MAX {
@@ -93,7 +92,7 @@ pub fn commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
     Ok(actions.into_iter().map(command).collect())
 }
 
-/// The kind of pools that a command names without one: ExternalIPPools if one of the names is theirs alone.
+/// `ExternalIpPool` if one of the names is only that of an ExternalIPPool, else `IpPool`.
 fn kind_of(ledger: &Ledger, names: &[String]) -> PoolKind {
     let is =
         |kind, name: &String| ledger.tables().pools().contains_key(&PoolId { kind, name: Name::from(name.as_str()) });
@@ -101,7 +100,7 @@ fn kind_of(ledger: &Ledger, names: &[String]) -> PoolKind {
     if names.iter().any(external) { PoolKind::ExternalIpPool } else { PoolKind::IpPool }
 }
 
-/// Whether an action may have an address chosen, or take one from a StatefulSet that is not known yet.
+/// Whether an action may allocate an address, or release one of a StatefulSet that is not imported yet.
 fn chooses(action: &Action) -> bool {
     matches!(*action.plain(), Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_))
 }

@@ -9,9 +9,10 @@ use holdfast_raft::{ClusterId, MemberChange, MemberError, ProposeError, Proposed
 use holdfast_statemachine::{Command, Millis, Revision, Store};
 use tokio::sync::watch;
 
-/// A replica as the services see it. [`Node`](holdfast_raft::Node) is one; tests have a smaller one.
+/// The interface between the gRPC services and a replica. [`Node`](holdfast_raft::Node) implements it; tests use a
+/// mock.
 pub trait Replica: Clone + Send + Sync + 'static {
-    /// Puts commands into one entry of the log and waits until it is applied.
+    /// Proposes commands as one log entry, and waits until it is applied.
     fn propose(
         &self,
         commands: Vec<Command>,
@@ -26,10 +27,10 @@ pub trait Replica: Clone + Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// How old a read without [`read_index`](Replica::read_index) may be; `None`: not known.
+    /// How stale a read without [`read_index`](Replica::read_index) may be, if that is known.
     fn staleness(&self) -> Option<Duration>;
 
-    /// The cluster; `None` before it is formed.
+    /// The Raft cluster's ID; `None` before bootstrap.
     fn cluster(&self) -> Option<ClusterId>;
 
     /// The last log index applied here.
@@ -38,24 +39,24 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// The ledger and its history.
     fn store(&self) -> Arc<Store>;
 
-    /// About the time that the next entry would have.
+    /// The approximate timestamp of the next entry.
     fn now(&self) -> Millis {
         self.store().read(|ledger| ledger.tables().clock().time)
     }
 
-    /// The ledger's revision, whenever it changes.
+    /// Subscribes to the ledger's revision.
     fn subscribe(&self) -> watch::Receiver<Revision>;
 
     /// Resolves when the replica is a member of its cluster and a leader is known.
     fn ready(&self, deadline: Instant) -> impl Future<Output = Result<(), ReadError>> + Send;
 
-    /// What the replica says of itself and of its cluster.
+    /// This replica's status and its view of the Raft cluster.
     fn status(&self) -> impl Future<Output = Status> + Send;
 
     /// Changes the members or the leader.
     fn change(&self, change: MemberChange, deadline: Instant) -> impl Future<Output = Result<(), MemberError>> + Send;
 
-    /// Takes a snapshot that has all that is applied here now, and returns the last log index in it.
+    /// Takes a snapshot of all applied entries, and returns its last log index.
     fn snapshot(&self, deadline: Instant) -> impl Future<Output = Result<u64, MemberError>> + Send;
 
     /// The file of the newest snapshot.

@@ -7,7 +7,7 @@ use tonic::{Request, Status};
 
 use super::replica::Replica;
 
-/// Compares the cluster that a call names, if any, with the replica's.
+/// Rejects an RPC whose cluster ID header differs from the replica's.
 #[derive(Clone)]
 pub(super) struct SameCluster<R>(pub(super) R);
 

@@ -10,21 +10,20 @@ use tonic::Status;
 
 use crate::wire::Invalid;
 
-/// A field of the request is not allowed.
+/// A request field is invalid.
 pub fn invalid(invalid: Invalid) -> Status {
     let text = invalid.to_string();
     let Invalid { field, value, allowed } = invalid;
     holdfast_api::status(Reason::Invalid(InvalidField { field, value, allowed }), text)
 }
 
-/// Nothing has this name.
 pub fn not_found(kind: &str, name: &impl ToString) -> Status {
     let name = name.to_string();
     let text = format!("no {kind} named {name}");
     holdfast_api::status(Reason::NotFound(NotFound { kind: kind.to_owned(), name }), text)
 }
 
-/// A bound of this replica is reached.
+/// A concurrency limit of this replica is reached.
 pub fn overloaded(what: &str, limit: usize) -> Status {
     let reason = Overloaded { what: what.to_owned(), limit: limit as u64 };
     holdfast_api::status(Reason::Overloaded(reason), format!("limit reached: at most {limit} {what}"))
@@ -35,7 +34,6 @@ pub fn unavailable(why: &(impl ToString + ?Sized), last_known: Option<String>) -
     holdfast_api::status(Reason::NoLeader(NoLeader { last_known }), why.to_string())
 }
 
-/// Why a proposal has no outcome.
 pub fn propose(error: &ProposeError) -> Status {
     let text = error.to_string();
     let reason = match error {
@@ -64,7 +62,7 @@ pub fn propose(error: &ProposeError) -> Status {
     holdfast_api::status(reason, text)
 }
 
-/// Why a read cannot be linearizable: another replica may do better.
+/// A read index error. The client may retry on another replica.
 pub fn read(error: &ReadError) -> Status {
     match error {
         ReadError::Deadline { .. } => holdfast_api::status(Reason::Expired(Expired {}), error.to_string()),
@@ -72,7 +70,6 @@ pub fn read(error: &ReadError) -> Status {
     }
 }
 
-/// Why the members were not changed.
 pub fn member(error: &MemberError) -> Status {
     let text = error.to_string();
     let reason = match error {
@@ -87,7 +84,6 @@ pub fn member(error: &MemberError) -> Status {
     holdfast_api::status(reason, text)
 }
 
-/// Why the store did not answer.
 pub fn store(error: &StoreError) -> Status {
     match error {
         StoreError::TooOld { after, oldest, .. } => {

@@ -22,27 +22,27 @@ use super::Security;
 use super::connections::{Connection, incoming};
 use crate::threads::Threads;
 
-/// Calls in progress on one connection.
+/// Concurrent RPCs on one connection.
 const CALLS_PER_CONNECTION: u32 = 1_024;
 /// The interval and the timeout of HTTP/2 keepalive pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// Why a server ended by itself.
+/// Why a server exited.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The listener could not go on.
+    /// The listener failed.
     #[error("gRPC server: {0}")]
     Transport(#[from] tonic::transport::Error),
-    /// The reflection service does not take the descriptors.
+    /// The reflection service rejected the descriptors.
     #[error("gRPC reflection descriptors: {0}")]
     Descriptors(#[from] tonic_reflection::server::Error),
-    /// The system refuses more threads.
+    /// A thread could not be started.
     #[error("gRPC server: cannot start a thread: {0}")]
     Threads(#[from] std::io::Error),
 }
 
-/// Leases travel on the agents' connections, whose threads therefore do no other work. Thousands of agents may connect
-/// at once, and a call may wait for the ledger's lock.
+/// The agents' connections renew leases, so their threads do no other work. Thousands of agents may connect at once,
+/// and an RPC may wait for the ledger's lock.
 struct AgentThreads {
     connections: Threads,
     handshakes: Threads,

@@ -13,34 +13,34 @@ use jiff::Timestamp;
 
 use crate::wire::words::count;
 
-/// How many rows are read at a time. Entries of the log wait meanwhile.
+/// Rows read per batch. Each batch blocks applying log entries.
 const ROWS_AT_A_TIME: usize = 256;
-/// A pool is nearly full from this percentage on. The alert about that has the same number.
+/// The threshold for a nearly full pool. The corresponding alert uses the same number.
 const NEARLY_FULL: u128 = 90;
-/// The most pools that a summary names.
+/// The maximum number of pools in a summary.
 const NAMED_MAX: usize = 5;
 
-/// Counts of a ledger. Entries are applied while it is taken, so they need not be of one revision.
+/// Usage statistics of a ledger. Entries are applied during collection, so they may span several revisions.
 #[derive(Debug)]
 pub struct Census {
     /// The pools, the fullest first.
     pub pools: Vec<(PoolId, Usage)>,
-    /// The Nodes with their Egress IP count and capacity, highest count first.
+    /// The Nodes with their egress IP count and capacity, highest count first.
     pub nodes: Vec<(Name, (u32, u32))>,
-    /// The pools, the reservations and the addresses of Egresses that wait.
+    /// The pools, reservations and egress IPs that are waiting.
     pub waiting: [Waiters; 3],
-    /// How many Egress addresses are on no Node, by reason.
+    /// The number of egress IPs without a Node, by reason.
     pub unplaced: BTreeMap<&'static str, u64>,
 }
 
-/// Those of one kind that wait.
+/// The waiting objects of one kind.
 #[derive(Debug)]
 pub struct Waiters {
     /// `pool`, `reservation` or `egress`.
     pub kind: &'static str,
-    /// How many there are.
+    /// Their number.
     pub count: u64,
-    /// For how long the first of them has waited, as far as the history goes back.
+    /// The longest wait, as far as the history goes back.
     pub longest: Duration,
 }
 
@@ -53,7 +53,7 @@ impl Waiters {
 }
 
 impl Census {
-    /// Counts. This may read from disk.
+    /// Collects the statistics. This may block on disk reads.
     pub fn of(store: &Store) -> Census {
         let (mut pools, mut nodes) = (Vec::new(), Vec::new());
         let [mut of_pools, mut of_reservations, mut of_egresses]: [Vec<Revision>; 3] = Default::default();
@@ -83,7 +83,7 @@ impl Census {
         Census { pools, nodes, waiting, unplaced: by_reason(store, homeless.into_values()) }
     }
 
-    /// What an operator should know of it.
+    /// The summary for `holdfast status`.
     pub fn summary(&self) -> v1::LedgerSummary {
         let nearly_full = self.pools.iter().take_while(|(_, usage)| percent_used(usage) >= NEARLY_FULL);
         let pool = |(id, usage): &(PoolId, Usage)| v1::PoolFill {
@@ -112,7 +112,7 @@ fn percent_used(usage: &Usage) -> u128 {
     usage.used.saturating_mul(100) / usage.total.max(1)
 }
 
-/// How long ago a change was made, or the oldest one kept if that is later.
+/// The age of a revision, or of the oldest retained one if it has been trimmed.
 fn age(store: &Store, revision: Revision) -> Option<Duration> {
     let kept = revision.max(store.history_extent().first);
     let at = store.changes(kept.saturating_sub(1), 1).ok()?.first()?.at;
@@ -120,8 +120,8 @@ fn age(store: &Store, revision: Revision) -> Option<Duration> {
     Some(Duration::from_millis(now.saturating_sub(at)))
 }
 
-/// `pools` has one address without a Node of each pool, and how many there are. An explanation looks at every Node, and
-/// it is the same for all those of one pool (R11.1).
+/// `pools` has, for each pool, one unassigned egress IP and the number of them. An explanation scans every Node, and is
+/// the same for all IPs of one pool (R11.1).
 fn by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTreeMap<&'static str, u64> {
     let mut counts = BTreeMap::from(reasons(&Explanation::default()).map(|(reason, _)| (reason, 0)));
     for (address, count) in pools {
@@ -133,7 +133,7 @@ fn by_reason(store: &Store, pools: impl Iterator<Item = (IpAddr, u64)>) -> BTree
     counts
 }
 
-/// Each reason, and whether it holds. The first that does is the last test of R11.1 that any Node gets to.
+/// Each reason, and whether it applies. The first that does is the last check of R11.1 that any Node reaches.
 fn reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
     [
         ("NotChosen", nodes.eligible > 0),
@@ -148,7 +148,7 @@ fn reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
     ]
 }
 
-/// Gives each row of a table to `visit`, [`ROWS_AT_A_TIME`] at a time.
+/// Visits each row of a table, in batches of [`ROWS_AT_A_TIME`].
 fn in_parts<K: Ord + Clone, R>(
     store: &Store,
     table: impl Fn(&Tables) -> &BTreeMap<K, R>,

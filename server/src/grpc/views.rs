@@ -21,12 +21,12 @@ use crate::wire::Wire;
 use crate::wire::answer::{holder, wait};
 use crate::wire::words::{count, counted, retention, time};
 
-/// The most blocks that a reservation lists.
+/// The maximum number of blocks listed for a reservation.
 const BLOCKS_MAX: usize = 1_000;
 /// Why an address is on a Node that is not ready.
 const STAYS: &str = "not moved: its Node is not ready, but neither are most other Nodes";
 
-/// A pool, declared or retired or both; `None` if there is neither.
+/// Returns `None` if the pool is neither declared nor retired.
 pub fn pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
     let tables = ledger.tables();
     let (declared, retired) = (tables.pools().get(id), tables.retired().get(id));
@@ -42,7 +42,7 @@ pub fn pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
         }
     };
     if tables.pool_works().contains_key(id) {
-        // It was deleted or changed, and the next entries of the log still review those that name it.
+        // It was deleted or changed, and the next log entries still reconcile the objects that use it.
         state.push_str("; progressing");
     }
     let v1::Reference { kind, name, .. } = id.to_message();
@@ -72,16 +72,14 @@ fn to_owned_keys(annotations: BTreeMap<&str, String>) -> BTreeMap<String, String
     annotations.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-// A row has the reasons of the ledger's last attempt. They may have changed since, by a new pool or a holder that left,
-// so they are computed again. If there is none any more, the next entry ends the wait; until then the recorded ones are
-// shown.
+// A row has the reasons of the ledger's last attempt. A new pool or a released address may have changed them, so they
+// are recomputed. If none is left, the next entry ends the wait; until then the recorded ones are shown.
 
 fn pool_wait(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> Option<v1::Wait> {
     let (since, recorded) = row.waiting.as_ref()?;
     Some(wait(*since, &[ledger.pool_waiting(id).unwrap_or_else(|| recorded.clone())]))
 }
 
-/// What a reservation waits for, as things are now.
 pub fn reservation_wait(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> Option<v1::Wait> {
     let (since, recorded) = row.waiting.as_ref()?;
     let now = ledger.reservation_waiting(id);
@@ -93,7 +91,6 @@ fn item_wait(ledger: &Ledger, egress: &Name, position: u32, row: &EgressItemRow)
     Some(wait(*since, &[ledger.item_waiting(egress, position).unwrap_or_else(|| recorded.clone())]))
 }
 
-/// An address that is held.
 pub fn held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress {
     let tables = ledger.tables();
     let bound = match &row.holder {
@@ -114,7 +111,7 @@ pub fn held(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::HeldAddress
     }
 }
 
-/// Those of these addresses that are held.
+/// Skips the addresses that are not held.
 pub fn all_held(ledger: &Ledger, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<v1::HeldAddress> {
     let grants = ledger.tables().grants();
     addresses.into_iter().filter_map(|address| Some(held(ledger, address, &grants.get(&address)?))).collect()
@@ -159,7 +156,7 @@ pub fn reservation(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) ->
     }
 }
 
-/// How many ordinals are neither wanted nor have a Pod, and when the last of them is freed by itself.
+/// Counts the ordinals that are neither wanted nor have a Pod, and returns when the last of them expires.
 fn retained(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> (u32, Option<String>) {
     let wanted = wanted(row);
     let rows = ordinal_rows(ledger, id, None).filter(|(ordinal, row)| row.pod.is_none() && !wanted.contains(ordinal));
@@ -168,8 +165,8 @@ fn retained(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> (u32, 
     (number(ends.len()), last.map(time))
 }
 
-/// How many ordinals the next entries still review: those that hold an address or have a row, and the wanted ones if
-/// they are still to be granted addresses.
+/// Counts the ordinals that the next entries still reconcile: those that hold an address or have a row, and the wanted
+/// ones if their addresses are still to be allocated.
 fn remaining(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow, pending: Pending, holdings: &[Holding]) -> u32 {
     let next = pending.next;
     let first = holdings.partition_point(|it| it.ordinal < next);
@@ -217,7 +214,6 @@ fn ordinal_rows<'a>(
     rows.map(|((_, ordinal), row)| (ordinal, row))
 }
 
-/// The ordinals that a StatefulSet wants.
 fn wanted(row: &ReservationRow) -> std::ops::Range<u32> {
     row.spec.as_ref().map_or(0..0, |spec| spec.start..spec.start.saturating_add(spec.replicas))
 }
@@ -238,7 +234,7 @@ fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
     }
 }
 
-/// How long the ordinal that holds an address keeps it. `None` if the ordinal is wanted, or if no ordinal holds it.
+/// Describes how long the holding ordinal retains its address. `None` if it is wanted, or if the holder is no ordinal.
 pub fn kept(ledger: &Ledger, holder: &Holder) -> Option<String> {
     let Holder::Ordinal { id, ordinal, .. } = holder else { return None };
     let reservation = ledger.tables().reservations().get(id)?;
@@ -246,7 +242,7 @@ pub fn kept(ledger: &Ledger, holder: &Holder) -> Option<String> {
     (!wanted(reservation).contains(ordinal)).then_some(state)
 }
 
-/// How many ordinals are not wanted but still there, by how long they keep their addresses.
+/// Counts the remaining unwanted ordinals, by how long they retain their addresses.
 pub fn all_kept(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> BTreeMap<String, u32> {
     let wanted = wanted(row);
     let mut kept = BTreeMap::new();
@@ -256,7 +252,7 @@ pub fn all_kept(ledger: &Ledger, id: &StatefulSetId, row: &ReservationRow) -> BT
     kept
 }
 
-/// At most `limit` ordinals of a reservation behind `after` that are wanted, hold an address or have a Pod.
+/// Lists up to `limit` ordinals after `after` that are wanted, hold an address or have a Pod.
 pub fn ordinals(
     ledger: &Ledger,
     (id, row): (&StatefulSetId, &ReservationRow),
@@ -285,8 +281,7 @@ pub fn ordinals(
     listed.into_iter().take(limit).map(one).collect()
 }
 
-/// Why addresses have no Node: how many Nodes fail which test. It is the same for all addresses of a pool, and kept by
-/// pool.
+/// Caches, per pool, why its egress IPs have no Node. The reasons are the same for all IPs of a pool.
 #[derive(Debug, Default)]
 pub struct Unplaced(BTreeMap<Name, String>);
 
@@ -298,7 +293,7 @@ impl Unplaced {
     }
 }
 
-/// How many Nodes fail which test for an address that has no Node.
+/// Says how many Nodes fail each eligibility check for an unassigned egress IP.
 pub fn unplaced(nodes: &Explanation) -> String {
     let counts = [
         (nodes.not_ready, "NotReady"),
@@ -314,7 +309,6 @@ pub fn unplaced(nodes: &Explanation) -> String {
     if nodes.nodes.is_empty() { "no Nodes exist".to_owned() } else { counts.collect::<Vec<_>>().join(", ") }
 }
 
-/// An Egress with its addresses.
 pub fn egress(ledger: &Ledger, name: &Name, row: &EgressRow, unplaced: &mut Unplaced) -> v1::Egress {
     let items = row.items.iter().zip(0..);
     v1::Egress {
@@ -334,7 +328,7 @@ fn egress_address(
     let tables = ledger.tables();
     let granted = item.granted();
     let placement = granted.and_then(|address| tables.placements().get(&address));
-    // An address on a Node that is not ready is there to stay: others were moved by the same entry.
+    // An IP on a Node that is not ready stays there: any move would have been made by the same entry.
     let stays = placement.and_then(|row| tables.life(&row.node)) == Some(Life::NotReady);
     let waiting = item_wait(ledger, egress, position, item);
     let (state, why) = match (&item.pool, granted, placement) {
@@ -359,7 +353,7 @@ fn egress_address(
     }
 }
 
-/// A Node with its Egress IP count, but without the list of IPs.
+/// A Node with its egress IP count, but without the list of IPs.
 pub fn node(ledger: &Ledger, name: &Name, row: &NodeRow) -> v1::Node {
     let (carried, capacity) = ledger.load(name).unwrap_or_default();
     let ready = if row.ready { "Ready" } else { "NotReady" };
@@ -377,7 +371,6 @@ pub fn node(ledger: &Ledger, name: &Name, row: &NodeRow) -> v1::Node {
     }
 }
 
-/// An interface of a Pod's sandbox with its addresses.
 pub fn attachment(id: &AttachmentId, row: &AttachmentRow) -> v1::Attachment {
     v1::Attachment {
         node: id.node.to_string(),

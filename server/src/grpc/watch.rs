@@ -14,12 +14,12 @@ use super::page::chunks;
 use super::{disk_reads, status};
 use crate::wire::{Subject, change};
 
-/// Changes read in one go.
+/// Changes read per batch.
 const READ: usize = 1_000;
-/// Messages made ready ahead of a slow client. More are not read before it takes one.
+/// Messages buffered for a slow client. No more changes are read until it receives one.
 const AHEAD: usize = 4;
 
-/// What a watch reads from.
+/// The change feed of one watch, with its filter.
 pub struct Feed {
     store: Arc<Store>,
     revision: watch::Receiver<Revision>,

@@ -78,7 +78,7 @@ impl Kubeconfig {
         Ok((Config::from_custom_kubeconfig(file, &options).await?, proxy_url))
     }
 
-    /// Whether anything is named.
+    /// Whether `--kubeconfig` or `--context` is set.
     pub fn is_given(&self) -> bool {
         self.kubeconfig.is_some() || self.context.is_some()
     }

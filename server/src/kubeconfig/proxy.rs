@@ -20,7 +20,7 @@ pub struct Proxy {
 #[error("{setting}: {url:?} is not a proxy URL; use http://, https:// or socks5:// and [USER:PASSWORD@]HOST[:PORT]")]
 pub struct InvalidProxy {
     setting: &'static str,
-    /// Without its credentials.
+    /// The URL, with its credentials redacted.
     url: String,
 }
 

@@ -24,12 +24,12 @@ use tower::{BoxError, ServiceBuilder, ServiceExt};
 
 use super::proxy::{Proxy, port};
 
-/// How long connecting may take, with the proxy's handshake and TLS.
+/// The timeout for connecting, including the proxy's handshake and TLS.
 const CONNECT: Duration = Duration::from_secs(10);
 /// A connection is probed after this much silence, and closed if the probe is unanswered for as long. That makes 30 s,
 /// where client-go takes 45 s.
 const KEEPALIVE: Duration = Duration::from_secs(15);
-/// The TCP keepalive probes within that time. They stand in for pings if the server speaks only HTTP/1.1.
+/// The number of TCP keepalive probes in that time. They replace pings if the server speaks only HTTP/1.1.
 const TCP_PROBES: u32 = 3;
 /// How long an HTTP/1.1 connection may be silent: a little longer than a watch lasts.
 const SILENCE: Duration = Duration::from_mins(5);

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bridge_tells_how_far_its_writes_are_behind() {
+    fn the_bridge_reports_its_write_lag() {
         let hour_ago = Instant::now().checked_sub(Duration::from_hours(1));
         let bridge = State { unwritten: 3, held_back: 2, behind_since: hour_ago, ..State::default() };
         let mut scrape = Scrape::new();

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_its_api_server_says_so_and_stays_ready() {
+    fn a_leader_reports_an_api_server_outage_and_stays_ready() {
         let report = report::Report::default();
         report.enter(report::Phase::Working);
         assert_eq!(unsynced(&report.state()), None);

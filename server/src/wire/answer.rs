@@ -9,7 +9,7 @@ use holdfast_statemachine::{Action, Outcome, Rejection, Revision, Waiting};
 use super::message::Wire;
 use super::words::{count, counted, kind_and_name, run};
 
-/// Who holds an address.
+/// Converts an address's holder to its message.
 pub fn holder(holder: &Holder) -> v1::Holder {
     let of = |kind: &str, name: &str| v1::Holder {
         kind: kind.to_owned(),
@@ -51,7 +51,7 @@ fn room(room: &PoolRoom) -> v1::Room {
     }
 }
 
-/// One thing that is waited for.
+/// Converts one reason for waiting to its message.
 pub fn waiting(waiting: &Waiting) -> v1::Reason {
     let reason = reason(waiting.code(), waiting);
     match waiting {
@@ -65,7 +65,7 @@ pub fn waiting(waiting: &Waiting) -> v1::Reason {
     }
 }
 
-/// What something waits for, and since when.
+/// Converts the reasons for a wait, and the revision at which it began, to a message.
 pub fn wait(since_revision: Revision, reasons: &[Waiting]) -> v1::Wait {
     let text = reasons.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     v1::Wait { since_revision, text, reasons: reasons.iter().map(waiting).collect() }
@@ -134,7 +134,7 @@ fn moved(it: &Move) -> v1::Move {
     }
 }
 
-/// The result of an action. `is_new`: it declares an object that was not declared before.
+/// Converts an action's result to its message. `is_new`: the action declares a new object.
 pub fn result(action: &Action, is_new: bool, result: &Result<Outcome, Rejection>) -> v1::CommandResult {
     let (kind, name) = subject(action);
     let mut message = match result {
@@ -159,9 +159,9 @@ pub fn result(action: &Action, is_new: bool, result: &Result<Outcome, Rejection>
     message
 }
 
-/// For people: `StatefulSet shop/web created: 10.2.2.100-104`, and a line for each address moved and each note.
+/// Formats a result: `StatefulSet shop/web created: 10.2.2.100-104`, and a line for each move and each note.
 fn text(it: &v1::CommandResult) -> String {
-    // The only kind that Kubernetes does not spell.
+    // The only kind that is not a Kubernetes kind.
     let kind = if it.kind == "Owner" { "owner" } else { &it.kind };
     let mut text =
         [kind, &it.name, &it.result].iter().filter(|word| !word.is_empty()).copied().collect::<Vec<_>>().join(" ");
@@ -184,7 +184,7 @@ fn text(it: &v1::CommandResult) -> String {
     it.notes.iter().fold(text, |text, note| format!("{text}\n  {}: {}", level(note), escape::line(&note.text)))
 }
 
-/// What to do about a refusal, where its text does not say so.
+/// The remedy for a rejection whose own text has none.
 fn advice(code: &str) -> Option<&'static str> {
     (code == "WouldUnplace").then_some(
         "add capacity to other Nodes first (the annotation node.antrea.io/max-egress-ips overrides \
@@ -227,7 +227,7 @@ pub fn declared(action: &Action) -> Option<ObjectId> {
     })
 }
 
-/// The kind and the name of what an action concerns.
+/// The kind and name of the object that an action affects.
 pub fn subject(action: &Action) -> (String, String) {
     let of = |kind: &str, name: &str| (kind.to_owned(), name.to_owned());
     let pool = |id: &PoolId| kind_and_name(&ObjectId::Pool(id.clone()));

@@ -15,7 +15,7 @@ use holdfast_statemachine::{Cause, Change, Event, Millis, Name, PoolId, Waiting}
 use super::answer::{holder, waiting};
 use super::words::{counted, interface_of, kind_and_name, time};
 
-/// One change.
+/// Converts a change to its message.
 pub fn message(change: &Change) -> v1::Change {
     let mut message = v1::Change {
         revision: change.revision,
@@ -29,7 +29,7 @@ pub fn message(change: &Change) -> v1::Change {
     message
 }
 
-/// What made a change: `PutEgress payments by manifests:dev`.
+/// Formats the cause of a change: `PutEgress payments by manifests:dev`.
 pub fn cause(cause: &Cause) -> String {
     match cause {
         Cause::Command { name, object, source } if object.is_empty() => format!("{name} by {source}"),
@@ -48,7 +48,7 @@ fn concern(of: &mut v1::Change, address: IpAddr, pool: Option<&PoolId>, held_by:
     of.holder = held_by.map(holder);
 }
 
-/// Fills in the Node of an event, and passes the event's name on.
+/// Sets the Node of a change, and returns `event`.
 fn of_node(it: &mut v1::Change, node: &str, event: &'static str) -> &'static str {
     name(it, ("Node", node));
     event
@@ -93,7 +93,7 @@ fn declined(it: &mut v1::Change, address: IpAddr, pod: &PodRef, node: &Name, mac
     "Declined"
 }
 
-/// Fills in the fields of an event, and gives its name.
+/// Sets the fields of an event, and returns its name.
 fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
     match event {
         Event::Put(object) => {
@@ -196,7 +196,6 @@ fn fill(it: &mut v1::Change, event: &Event) -> &'static str {
     }
 }
 
-/// Why a placement changed.
 fn why(reason: MoveReason) -> &'static str {
     match reason {
         MoveReason::Homeless => "it was unassigned",
@@ -229,7 +228,6 @@ fn excluded(node: &Name, pools: &BTreeSet<Name>) -> String {
     format!("Node {node} is excluded from ExternalIPPool {}", pools.join(", "))
 }
 
-/// What changed.
 fn text(event: &Event) -> String {
     match event {
         Event::Put(object) => format!("{} declared", named(object, None)),
@@ -333,7 +331,7 @@ fn cooling(until: Option<Millis>) -> String {
     until.map(|until| format!(", in cool-down until {}", time(until))).unwrap_or_default()
 }
 
-/// A transfer. The holder may be the same, and only what the address is to it may have changed.
+/// The holder may be the same, with a new UID, pool, or role of the address.
 fn transferred(address: IpAddr, pool: &PoolId, from: &Holder, to: &Holder) -> String {
     match (from, to) {
         (Holder::Ordinal { former, .. }, Holder::Ordinal { former: is_former, .. })
@@ -360,7 +358,7 @@ fn transferred(address: IpAddr, pool: &PoolId, from: &Holder, to: &Holder) -> St
     }
 }
 
-/// An object, and which item of an Egress behind the first.
+/// Formats an object's kind and name, and an Egress's item number unless it is the first.
 fn named(object: &ObjectId, item: Option<u32>) -> String {
     let (kind, name) = kind_and_name(object);
     let item = item.filter(|item| *item > 0).map(|item| format!(" item {item}"));
@@ -375,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_says_what_and_why() {
+    fn a_change_has_its_description_and_cause() {
         let event = Event::Placed {
             address: "10.9.0.1".parse().expect("an address"),
             egress: "pay".into(),
@@ -394,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attachment_is_told_with_its_pod_container_and_node() {
+    fn an_attachment_change_names_its_pod_container_and_node() {
         let id = AttachmentId { node: "a".into(), container: "0123456789abcdef".into(), interface: "eth0".into() };
         let pod = PodRef {
             namespace: "db".into(),
@@ -413,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_says_what_is_another() {
+    fn a_transfer_describes_what_changed() {
         let ordinal = |ordinal, former| Holder::Ordinal {
             id: StatefulSetId { namespace: "db".into(), name: "pg".into() },
             ordinal,

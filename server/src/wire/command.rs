@@ -45,7 +45,7 @@ macro_rules! read {
     };
 }
 
-/// A ledger enum without fields, and the word for each of its values.
+/// Converts ledger enums without fields to and from strings.
 macro_rules! words {
     ($($ours:ident { $($value:ident = $word:literal),* })*) => { $(
         impl Wire for $ours {
@@ -171,7 +171,7 @@ fn egress_rest(rest: String) -> Result<Name, Invalid> {
 
 fn namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid> {
     let selector = Selector::from_message(message.unwrap_or_default())?;
-    // No spelling of it is shorter than this.
+    // No way of writing the selector is shorter than this.
     let (bytes, most) = (selector.to_string().replace(' ', "").len(), annotations::SELECTOR_MAX);
     if bytes > most {
         return Err(Invalid::new("", format!("{bytes} bytes"), format!("at most {most} bytes")));
@@ -179,7 +179,7 @@ fn namespace_selector(message: Option<v1::Selector>) -> Result<Selector, Invalid
     Ok(selector)
 }
 
-/// What a kubelet does about Pods that are gone. Who says nothing of it means one that is ready.
+/// Parses the kubelet's state, which decides whether deleted Pods count as stopped. The default is `ready`.
 fn kubelet(message: String) -> Result<Kubelet, Invalid> {
     if message.is_empty() { Ok(Kubelet::Ready) } else { Kubelet::from_message(message) }
 }
@@ -229,7 +229,6 @@ impl Wire for StatefulSetId {
     }
 }
 
-/// The namespace and the name of something that lives in one.
 pub(super) fn namespaced(message: v1::Reference) -> Result<(Name, Name), Invalid> {
     Ok((name("namespace", message.namespace)?, name("name", message.name)?))
 }
@@ -304,7 +303,7 @@ impl Wire for PutPool {
     }
 }
 
-/// A duration as annotations write it.
+/// Parses a duration in the annotations' format.
 fn span(field: &str, text: String) -> Result<Millis, Invalid> {
     duration::parse(&text).ok_or_else(|| Invalid::new(field, text, duration::ALLOWED))
 }

@@ -9,9 +9,9 @@ use holdfast_statemachine::Name;
 use super::invalid::{Invalid, Within};
 use super::message::Wire;
 
-/// The longest name, in bytes: that of a Kubernetes object.
+/// The maximum bytes in a name, as for Kubernetes objects.
 const NAME_MAX: usize = 253;
-/// The longest text that is not a name, in bytes: a label, a range as written.
+/// The maximum bytes in any other text, such as a label or a range.
 const TEXT_MAX: usize = 1024;
 
 macro_rules! as_it_is {
@@ -92,22 +92,21 @@ impl<T: Wire> Wire for Vec<T> {
     }
 }
 
-/// Reads every item of a repeated field in the same way.
+/// Parses every item of a repeated field.
 fn each<M, T>(items: Vec<M>, read: impl Fn(M) -> Result<T, Invalid>) -> Result<Vec<T>, Invalid> {
     items.into_iter().enumerate().map(|(at, item)| read(item).within(&format!("[{at}]"))).collect()
 }
 
-/// What a field holds that must be set.
+/// Unwraps a required field.
 pub fn required<M>(field: &str, message: Option<M>) -> Result<M, Invalid> {
     message.ok_or_else(|| Invalid::new(field, "", "must be set"))
 }
 
-/// Reads a message that must be set.
 pub fn set<T: Wire>(message: Option<T::Message>) -> Result<T, Invalid> {
     T::from_message(required("", message)?)
 }
 
-/// A name: 1 to 253 bytes without control characters.
+/// Validates a name: 1 to 253 bytes without control characters.
 pub fn name(field: &str, value: String) -> Result<Name, Invalid> {
     if value.is_empty() || value.len() > NAME_MAX || value.chars().any(char::is_control) {
         return Err(Invalid::new(field, value, format!("1 to {NAME_MAX} bytes without control characters")));
@@ -115,17 +114,17 @@ pub fn name(field: &str, value: String) -> Result<Name, Invalid> {
     Ok(Name::from(value))
 }
 
-/// A name that may be empty, as a UID may.
+/// Validates a name that may be empty, such as a UID.
 pub fn name_or_empty(value: String) -> Result<Name, Invalid> {
     if value.is_empty() { Ok(Name::from("")) } else { name("", value) }
 }
 
-/// Where other replicas reach a replica: a host and a port.
+/// Validates a replica's `HOST:PORT`, which other replicas must be able to dial.
 pub fn host_and_port(field: &str, value: String) -> Result<String, Invalid> {
     HostPort::dialable(&value).map(|it| it.to_string()).map_err(|bad| Invalid::new(field, value, bad.to_string()))
 }
 
-/// Text that is not a name: at most 1,024 bytes without control characters.
+/// Validates a text that is not a name: at most 1,024 bytes without control characters.
 pub fn text(value: String) -> Result<Name, Invalid> {
     if value.len() > TEXT_MAX || value.chars().any(char::is_control) {
         return Err(Invalid::new("", value, format!("at most {TEXT_MAX} bytes without control characters")));
@@ -133,12 +132,11 @@ pub fn text(value: String) -> Result<Name, Invalid> {
     Ok(Name::from(value))
 }
 
-/// Several texts that are not names.
 pub fn texts(values: Vec<String>) -> Result<Vec<Name>, Invalid> {
     each(values, text)
 }
 
-/// An address.
+/// Parses an IP address.
 pub fn address(field: &str, value: &str) -> Result<IpAddr, Invalid> {
     holdfast_statemachine::address::parse(value).map_err(|bad| Invalid::new(field, value, bad.to_string()))
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// How much of a value an [`Invalid`] repeats, in bytes.
+/// The maximum bytes of a value that an [`Invalid`] quotes.
 pub(super) const VALUE_MAX: usize = 256;
 
 /// A field of a message whose value is not allowed.
@@ -11,9 +11,9 @@ pub(super) const VALUE_MAX: usize = 256;
 pub struct Invalid {
     /// The field's path: `commands[3].put_pool.pool.name`.
     pub field: String,
-    /// What it held, cut to 256 bytes.
+    /// The value, truncated to 256 bytes.
     pub value: String,
-    /// What is allowed.
+    /// A description of the allowed values.
     pub allowed: String,
 }
 
@@ -25,7 +25,7 @@ impl Invalid {
         Invalid { field: field.to_owned(), value, allowed: allowed.into() }
     }
 
-    /// The same, with the path of the field seen from an outer message: `parent` is the field that holds the inner one.
+    /// Prefixes the field's path with `parent`, the field of the outer message that contains it.
     #[must_use]
     pub fn within(mut self, parent: &str) -> Invalid {
         let dot = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
@@ -34,7 +34,7 @@ impl Invalid {
     }
 }
 
-/// Names the field in which a reading failed.
+/// Adds the parent field to the path of a parse error.
 pub trait Within<T> {
     /// See [`Invalid::within`].
     fn within(self, parent: &str) -> Result<T, Invalid>;

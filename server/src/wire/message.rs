@@ -2,14 +2,14 @@
 
 use super::invalid::Invalid;
 
-/// A ledger type that has a message of its own.
+/// A ledger type that converts to and from a protobuf message.
 pub trait Wire: Sized {
-    /// The message.
+    /// The protobuf message.
     type Message;
 
-    /// This as a message.
+    /// Converts this to its message.
     fn to_message(&self) -> Self::Message;
 
-    /// Reads a message.
+    /// Parses and validates a message.
     fn from_message(message: Self::Message) -> Result<Self, Invalid>;
 }

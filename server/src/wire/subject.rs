@@ -27,14 +27,14 @@ pub enum Subject {
     Egress(Name),
     /// A Node.
     Node(Name),
-    /// Anything else that has a name.
+    /// A named owner.
     Owner(Name),
-    /// Another allocator's owner, as it writes it.
+    /// An owner recorded by another allocator, spelled as that allocator does.
     Observed(Name),
 }
 
 impl Subject {
-    /// What a request names.
+    /// Parses a reference in a request.
     pub fn of(message: v1::Reference) -> Result<Subject, Invalid> {
         Ok(match message.kind.as_str() {
             "Address" => Subject::Address(address("name", &message.name)?),
@@ -59,12 +59,12 @@ impl Subject {
         })
     }
 
-    /// Whether it is this pool.
+    /// Whether this subject matches a pool.
     pub fn is_pool(&self, pool: &PoolId) -> bool {
         matches!(self, Subject::Pool(kind, name) if *name == pool.name && kind.is_none_or(|kind| kind == pool.kind))
     }
 
-    /// Whether it is who holds an address.
+    /// Whether this subject matches an address's holder.
     pub fn is_holder(&self, holder: &Holder) -> bool {
         match (self, holder) {
             (Subject::Reservation(id, which), Holder::Ordinal { id: of, ordinal, .. }) => {

@@ -207,7 +207,7 @@ mod any_action {
     }
 }
 
-/// Reads the command that these bytes are, if they are one.
+/// Decodes bytes as a command, and ignores errors.
 fn read(bytes: &[u8]) {
     if let Ok(message) = v1::Command::decode(bytes)
         && let Err(invalid) = Action::from_message(message)
@@ -221,19 +221,19 @@ proptest! {
     #![proptest_config(ProptestConfig { fork: false, ..ProptestConfig::with_cases(512) })]
 
     #[test]
-    fn actions_survive(action in any_action::strategy()) {
+    fn actions_round_trip(action in any_action::strategy()) {
         let bytes = action.to_message().encode_to_vec();
         let message = v1::Command::decode(bytes.as_slice()).expect("what was encoded decodes");
         prop_assert_eq!(Action::from_message(message), Ok(action));
     }
 
     #[test]
-    fn noise_does_not_panic(bytes in vec(any::<u8>(), 0..64)) {
+    fn random_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..64)) {
         read(&bytes);
     }
 
     #[test]
-    fn damage_does_not_panic(action in any_action::strategy(), damage in vec(any::<(usize, u8)>(), 1..6)) {
+    fn corrupted_messages_do_not_panic(action in any_action::strategy(), damage in vec(any::<(usize, u8)>(), 1..6)) {
         let mut bytes = action.to_message().encode_to_vec();
         let length = bytes.len().max(1);
         for (at, value) in damage {
@@ -278,7 +278,7 @@ fn an_address_that_does_not_parse_is_named_by_path() {
 }
 
 #[test]
-fn a_range_is_written_in_one_way() {
+fn a_range_is_either_a_cidr_or_start_and_end() {
     let both = v1::RangeSpec { cidr: "10.0.0.0/24".into(), start: "10.0.0.1".into(), end: String::new() };
     let read = RangeSpec::from_message(both);
     assert_eq!(read, Err(invalid("cidr", "10.0.0.0/24", "either cidr, or start and end")));

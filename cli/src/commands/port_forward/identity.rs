@@ -19,7 +19,7 @@ use super::refusal::{ROLES, binding, is_forbidden, unread};
 use crate::certs::bundle::{AUTHORITIES, CERTIFICATE, KEY, PUBLIC, SECRETS};
 use crate::failure::Failure;
 
-/// How long a token is valid, in seconds, if the API server allows it. A watch shows it again when it reconnects.
+/// The requested token lifetime. A watch presents the token again when it reconnects.
 const VALID: i64 = 12 * 60 * 60;
 
 /// The certificate of this Secret, or of the highest role whose Secret the user may read.

@@ -15,7 +15,7 @@ pub fn is_forbidden(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 403)
 }
 
-/// The command that gives somebody the rights which every role needs.
+/// The remedy for missing RBAC permissions that every role needs.
 pub fn binding(namespace: &str) -> String {
     let roles = ROLES.map(|role| format!("holdfast-{role}")).join(", ");
     format!(
@@ -24,7 +24,7 @@ pub fn binding(namespace: &str) -> String {
     )
 }
 
-/// Why something cannot be read, with what to do if a right is missing.
+/// Converts an API error. A 403 gets the remedy.
 pub fn unread(what: &str, error: &kube::Error, remedy: &str) -> Failure {
     match error {
         kube::Error::Api(status) if status.code == 403 => Failure::Refused(format!("{}; {remedy}", status.message)),
@@ -33,7 +33,6 @@ pub fn unread(what: &str, error: &kube::Error, remedy: &str) -> Failure {
     }
 }
 
-/// The API server has not answered in time.
 pub fn silent(waited: Duration) -> Failure {
     unreachable(format!("no response within {} s", waited.as_secs_f64()))
 }

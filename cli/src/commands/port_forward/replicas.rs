@@ -21,7 +21,7 @@ enum BadStatefulSet {
     ScaledToZero,
 }
 
-/// The name and port of each replica, as the replicas know each other. Their certificates have these names.
+/// The DNS name and port of each replica, as in its certificate.
 pub async fn endpoints(client: &Client, group: &Namespaced) -> Result<Vec<String>, Failure> {
     let Namespaced { namespace, name } = group;
     let sets = Api::<StatefulSet>::namespaced(client.clone(), namespace);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statefulset_of_something_else_is_refused_with_the_reason() {
+    fn an_unrelated_statefulset_is_rejected_with_the_reason() {
         let port = |spec: &mut Value| spec["template"]["spec"]["containers"][1]["ports"][1]["name"] = json!("http");
         assert_eq!(found(port), Err(BadStatefulSet::PortMissing));
         assert_eq!(found(|spec| spec["serviceName"] = Value::Null), Err(BadStatefulSet::ServiceMissing));

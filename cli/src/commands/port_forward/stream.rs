@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use super::refusal::{binding, is_forbidden};
 
-/// How long opening a connection may take. It asks the API server, the kubelet and the replica in turn.
+/// The timeout for opening a connection, which passes through the API server and the kubelet to the replica.
 pub const CONNECT: Duration = Duration::from_secs(5);
 
 /// Opens connections to the Pods of a Namespace over the API server. No port of this machine is used.
@@ -31,7 +31,7 @@ pub fn through(client: Client, namespace: String) -> Connect {
                         let may_not = format!("you may not forward ports of Pods in the Namespace {namespace}");
                         format!("{may_not}; {}", binding(&namespace))
                     }
-                    // What the kubelet says is not in the form that the other fields are read from.
+                    // The kubelet's error has only a message.
                     kube::Error::Api(status) => status.message,
                     error => cause(&error),
                 })
@@ -52,10 +52,10 @@ async fn open(pods: &Api<Pod>, address: &str) -> Result<Forwarded, kube::Error> 
     Ok(Forwarded { stream, error: Some(error.boxed()) })
 }
 
-/// A connection to a port of a Pod. Where only its end would be seen, it says why the kubelet has ended it.
+/// A connection to a Pod's port. A read returns the kubelet's error instead of a bare EOF.
 struct Forwarded {
     stream: DuplexStream,
-    /// Resolves with what the kubelet says if it cannot reach the port. `None`: it will say nothing.
+    /// Resolves with the kubelet's error if it cannot reach the port. `None` once it has resolved.
     error: Option<BoxFuture<'static, Option<String>>>,
 }
 

@@ -10,9 +10,9 @@ use crate::failure::Failure;
 
 /// The file that a running replica has locked.
 const LOCK: &str = "lock";
-/// Where a restore is prepared, so that one that fails leaves the replica's data as it was.
+/// The subdirectory in which a restore is prepared, so that a failure leaves the replica's data unchanged.
 const STAGING: &str = "staging";
-/// How the names of the directories with previous data begin.
+/// The name prefix of the directories with previous data.
 const REPLACED: &str = "replaced-";
 
 /// The other names in a data directory. `raft/FORMATS.md` describes them.
@@ -39,7 +39,7 @@ impl DataDir {
         }
     }
 
-    /// Refuses a directory that has another program's files. Beside a replica's identity and lock, any may lie.
+    /// Rejects a directory that has another program's files, unless it has both a replica's identity and its lock.
     pub fn require_empty_or_replica(path: &Path) -> Result<(), Failure> {
         let refused = |why: &str| Failure::Usage(format!("--data-dir {}: {why}", path.display()));
         let names = list_names(path).map_err(|error| refused(&error.to_string()))?;
@@ -51,7 +51,7 @@ impl DataDir {
         }
     }
 
-    /// The directory to restore into. What an interrupted restore has left there is removed.
+    /// Returns the directory to restore into, after removing the leftovers of an interrupted restore.
     pub fn staging(&self) -> Result<PathBuf, Failure> {
         let staging = self.path.join(STAGING);
         if staging.exists() {
@@ -74,7 +74,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Puts what was restored in the place of the replica's data.
+    /// Replaces the replica's data with the restored data.
     pub fn commit(&self) -> Result<(), Failure> {
         self.set_aside()?;
         move_data(&self.path.join(STAGING), &self.path)?;

@@ -1,7 +1,7 @@
 //! Restores the replicas of a StatefulSet in their own volumes.
 //!
 //! 1. The StatefulSet is scaled to zero.
-//! 2. A Pod with the founder's volume makes the new Raft cluster. If that fails, no volume has changed.
+//! 2. A Pod with the first member's volume bootstraps the new Raft cluster. If that fails, no volume has changed.
 //! 3. A Pod with each other volume sets its data aside.
 //! 4. The StatefulSet is scaled up, and the empty replicas are added and promoted.
 //!
@@ -32,7 +32,7 @@ use crate::failure::Failure;
 
 /// The annotation that has the StatefulSet's size while a restore has scaled it to zero.
 const REPLICAS: &str = "holdfast.dev/replicas-before-restore";
-/// The annotation that names the founder during step 4, so that an interrupted restore resumes there.
+/// The annotation that names the first member during step 4, so that an interrupted restore resumes there.
 const FOUNDER: &str = "holdfast.dev/restored-replica";
 /// The claim template of the data directory, as in `deploy/group/statefulset.yaml`.
 const VOLUME: &str = "data";
@@ -60,9 +60,9 @@ pub struct Target {
     kubeconfig: Kubeconfig,
 }
 
-/// What the founder's Pod runs.
+/// The command that bootstraps the new Raft cluster in its first member's volume.
 pub struct Plan<'a> {
-    /// The founder's Pod. By default it is the first.
+    /// The first member's Pod. The default is the StatefulSet's first Pod.
     pub founder: Option<String>,
     /// The arguments of `holdfast`, without the data directory and the address.
     pub args: Vec<String>,
@@ -79,7 +79,7 @@ impl Target {
         Ok(())
     }
 
-    /// Runs all steps. Without a founder in the plan, it is passed the first Pod's name as `--name`.
+    /// Runs all steps. If the plan names no first member, the first Pod's name is passed as `--name`.
     pub async fn restore(&self, plan: Plan<'_>) -> Result<(), Failure> {
         let name = self.kubernetes.as_ref().expect("clap requires it without --data-dir");
         let replicas = Replicas::read(self.kubeconfig.patient_client().await?, name).await?;
@@ -193,7 +193,7 @@ impl Replicas {
         Ok(())
     }
 
-    /// Makes the other replicas voters of the founder's Raft cluster.
+    /// Adds the other replicas to the new Raft cluster, and promotes them to voters.
     async fn join(&self, founder: &str, client: &Client) -> Result<(), Failure> {
         let names = self.names();
         for other in names.iter().filter(|name| *name != founder) {

@@ -27,11 +27,10 @@ pub use data_dir::DataDir;
 use kubernetes::{Plan, Target};
 pub use migrate::{MigrateArgs, migrate};
 
-/// By how much index and revision are raised by default.
+/// The default of `--raise`.
 const RAISE: u64 = 1_000_000_000;
-/// The most that index and revision are raised at a time, so that they stay exact as numbers of JSON.
+/// The maximum of `--raise`, so that index and revision stay exact as JSON numbers.
 const RAISE_MAX: u64 = 1_000_000_000_000;
-/// The segments of an archive's log that are fetched at a time.
 const SEGMENTS_AT_ONCE: usize = 16;
 /// The file name that stands for standard input.
 const STDIN: &str = "-";
@@ -156,7 +155,8 @@ pub async fn restore(args: RestoreArgs) -> Result<(), Failure> {
     }
 }
 
-/// The same restore in a Pod. A file is verified first, because the replicas are stopped for it.
+/// Builds the arguments for the same restore in a Pod. A file is verified first, because the replicas are stopped for
+/// it.
 fn plan(args: &RestoreArgs) -> Result<Plan<'_>, Failure> {
     let mut words = ["snapshot", "restore", "--replace"].map(String::from).to_vec();
     words.push(format!("--raise={}", args.founder.raise));
@@ -217,7 +217,7 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
     founder.found_group(remains).await
 }
 
-/// What an archive has of this cluster, or of its only one.
+/// Opens the archive's folder of this Raft cluster, or of its only one.
 async fn folder_of(archive: &Location, group: Option<String>) -> Result<Folder, Failure> {
     if let Location::Directory(path) = archive {
         path.read_dir().map_err(|error| Failure::Usage(format!("--archive {}: {error}", path.display())))?;
@@ -243,7 +243,7 @@ async fn folder_of(archive: &Location, group: Option<String>) -> Result<Folder, 
     Err(Failure::Usage(lines.join("\n")))
 }
 
-/// Copies the newest snapshot that is sound to a file, and returns its last index.
+/// Downloads the newest intact snapshot to a file, and returns its last index.
 async fn fetch_snapshot(folder: &Folder, to: &Path) -> Result<u64, Failure> {
     for index in folder.snapshots.keys().rev() {
         folder.get_snapshot(*index, to).await?;
@@ -279,7 +279,7 @@ impl Founder {
     }
 }
 
-/// What is there, and what is lost.
+/// Describes the surviving data, and which writes are lost.
 fn describe(summary: &Summary) -> String {
     let Summary { name, cluster, members, last_log, term, applied, revision, time } = summary;
     let (members, time) = (members.join(", "), words::time(*time));

@@ -1,4 +1,4 @@
-//! Addresses that a Pod cannot start with, because another host or another Pod has them.
+//! Address conflicts that keep a Pod from starting: another host or Pod uses the IP.
 
 use holdfast_statemachine::attachment::{Decline, Detach};
 use holdfast_statemachine::row::Holder;
@@ -9,10 +9,10 @@ fn is_mac(text: &str) -> bool {
     text.len() == 17 && text.split(':').all(|pair| pair.len() == 2 && pair.bytes().all(|it| it.is_ascii_hexdigit()))
 }
 
-/// The Declines that follow these Detaches. `conflicts` has a MAC address for each IP.
+/// Builds the Decline commands that follow these Detaches. `conflicts` has a MAC address for each IP.
 ///
-/// A Node can decline only what its own sandboxes have. Anything else is skipped and not refused, because the Detaches
-/// must not fail for it.
+/// A Node can decline only the addresses of its own sandboxes. Others are skipped rather than rejected, because the
+/// Detaches must still succeed.
 pub fn declines<'a>(
     ledger: &Ledger,
     detaches: &[Action],
@@ -34,7 +34,7 @@ pub fn declines<'a>(
     declines.into_iter().map(Action::Decline).collect()
 }
 
-/// The refusal with its cause or the next step, if another Pod has the address or the pool's ranges are not in effect.
+/// Adds the cause or the remedy to a rejection, if another Pod has the address or the pool's ranges are not in effect.
 pub fn advice(ledger: &Ledger, rejection: &Rejection) -> Option<String> {
     if let Rejection::PoolExhausted { pool, .. } = rejection {
         return Some(format!(

@@ -11,23 +11,23 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use parking_lot::Mutex;
 
-/// The pause between the heartbeats of each of so many agents. Up to 5,000 send about 500 a second together.
+/// The heartbeat interval for this number of agents. Up to 5,000 agents send about 500 heartbeats per second in total.
 pub fn pause(agents: usize) -> Duration {
     Duration::from_millis(agents as u64 * 2).clamp(IPAM_HEARTBEAT, Duration::from_secs(10))
 }
 
-/// One of so many agents gives way to another when it has been silent for this long.
+/// How long an agent must be silent before another agent of its Node may replace it.
 pub fn silence(agents: usize) -> Duration {
     pause(agents) * 3 + Duration::from_secs(1)
 }
 
-/// The heartbeats of the present term.
+/// The heartbeats of the current term.
 #[derive(Default)]
 pub struct LastSeen(Mutex<Option<Term>>);
 
 struct Term {
     number: u64,
-    /// Every recorded agent counts as heard at this time, because it may have spoken to the previous leader.
+    /// Counts as a heartbeat of every recorded agent, which may have been in contact with the previous leader.
     began: Instant,
     /// The boot and the time of the last heartbeat of each Node.
     last: HashMap<Name, (Name, Instant)>,
@@ -60,8 +60,8 @@ impl LastSeen {
         now.saturating_duration_since(term.last.get(node).map_or(term.began, |(_, at)| *at)) >= silence
     }
 
-    /// Notes a heartbeat. Returns `false` instead if another agent of the Node may live. `is_recorded` says whether the
-    /// Node's recorded agent has this boot, and is `None` if the Node has none.
+    /// Records a heartbeat. Returns `false` instead if another agent of the Node may be alive. `is_recorded` says
+    /// whether the ledger's agent for the Node has this boot ID, and is `None` if there is none.
     pub fn hear(
         &self,
         number: u64,
@@ -74,7 +74,7 @@ impl LastSeen {
         let term = Term::current(&mut term, number, now);
         if is_recorded != Some(true) {
             let is_recent = |at: Instant| now.saturating_duration_since(at) < silence;
-            // Only before the map would grow, so that a heartbeat costs the same in a cluster of any size.
+            // Prune only before the map would grow, so that a heartbeat takes amortized constant time.
             if term.last.len() == term.last.capacity() && !term.last.contains_key(&agent.node) {
                 term.last.retain(|_, (_, at)| is_recent(*at));
             }

@@ -10,11 +10,11 @@ use holdfast_statemachine::row::PodRef;
 
 use crate::wire::{Invalid, Within, address, name, name_or_empty, required};
 
-/// The most problems of one Node, and the most characters of each. They end up in Events and on terminals.
+/// Limits on the number and length of a Node's problems, which end up in Events and on terminals.
 const PROBLEMS_MAX: usize = 8;
 const PROBLEM_MAX: usize = 512;
 
-/// The name of an object. It may become a part of a request's path.
+/// Validates an object name, which may become part of an API request's path.
 fn object(field: &str, text: &str) -> Result<Name, Invalid> {
     if is_object_name(text) { Ok(text.into()) } else { Err(Invalid::new(field, text, NAME_ALLOWED)) }
 }
@@ -35,7 +35,7 @@ pub fn id(agent: &PutAgent, id: &v1::SandboxId) -> Result<AttachmentId, Invalid>
     Ok(AttachmentId { node: agent.node.clone(), container, interface })
 }
 
-/// An Attach as the Node asks for it. Its Pod has the UID that the container runtime knows, or an empty one.
+/// The Pod's UID in the result is the one that the container runtime knows, or empty.
 pub fn attach(agent: &PutAgent, request: &v1::AttachRequest) -> Result<Attach, Invalid> {
     let sandbox = required("sandbox", request.sandbox.as_ref())?;
     Ok(Attach {

@@ -28,9 +28,9 @@ use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
 use last_seen::LastSeen;
 
-/// How long one Attach waits for what is on its way. The agent asks again, and so notices a leader that hangs.
+/// How long one Attach waits for a pending allocation. The agent then retries, and so detects a hung leader.
 const ROUND: Duration = Duration::from_secs(2);
-/// The most attachments of one Detach, which is one entry.
+/// The maximum number of attachments in one Detach, which is one log entry.
 const DETACH_MAX: usize = 64;
 
 /// `holdfast.v1.Agent`.
@@ -40,7 +40,7 @@ pub struct AgentService {
     heard: Arc<LastSeen>,
 }
 
-/// A call of an agent that may speak for its Node, to the leader.
+/// An authorized RPC from an agent to the leader.
 struct Call {
     caller: Caller,
     agent: PutAgent,
@@ -50,17 +50,18 @@ struct Call {
 }
 
 impl Call {
-    /// The bridge frees what a Pod holds when the Pod ends, and may do that only for its own source.
+    /// The source is `Kubernetes`: the bridge releases a Pod's addresses when it ends, but only those of its own
+    /// source.
     fn command(&self, action: Action) -> Command {
         Command { source: Source::Kubernetes, only_in_term: Some(self.term), action }
     }
 }
 
-/// Why an Attach has no addresses.
+/// Why an Attach returns no addresses.
 enum Unattached {
-    /// Something is on its way, so the agent asks again.
+    /// The allocation is pending, so the agent retries.
     NotYet(String),
-    /// The attachment's name is used up: R21.8.
+    /// The attachment has ended, and its name cannot be reused: R21.8.
     Detached,
     Failed(Status),
 }
@@ -88,7 +89,6 @@ fn rejected(rejection: &Rejection) -> Status {
     }
 }
 
-/// Whether the cause of a refusal goes away by itself.
 fn is_passing(rejection: &Rejection) -> bool {
     match rejection {
         Rejection::Unreserved { waiting, .. } => {
@@ -98,9 +98,9 @@ fn is_passing(rejection: &Rejection) -> bool {
     }
 }
 
-/// The agent that a caller claims to be, if it may act for that Node.
+/// Parses the agent's ID, and checks that the caller may act for its Node.
 pub fn identify(caller: &Caller, agent: Option<&v1::AgentId>) -> Result<PutAgent, Status> {
-    // Viewers and operators rank above Nodes, and must not write in a Node's name for that.
+    // Viewers and operators rank above Nodes, but must not write on a Node's behalf.
     if caller.role != Role::Node {
         caller.must_be(Role::Admin, "acting as a Node's agent")?;
     }
@@ -123,7 +123,7 @@ impl AgentService {
         AgentService { node, kubernetes, heard: Arc::default() }
     }
 
-    /// The work that the service needs beside its calls. It never ends.
+    /// The service's background task. It never ends.
     pub fn housekeeping(&self) -> impl Future<Output = ()> + use<> {
         deleted_nodes::remove_silent_agents(self.node.clone(), self.heard.clone())
     }
@@ -141,9 +141,9 @@ impl AgentService {
         Ok(Call { caller, agent, term, deadline: deadline(request.metadata()), pods })
     }
 
-    /// Applies commands as one entry. Returns the first refusal.
+    /// Proposes commands as one entry. Returns the first rejection.
     async fn propose(&self, call: &Call, commands: Vec<Command>) -> Result<Option<Rejection>, Status> {
-        // The history has what Nodes do. The audit log says when somebody else did it in their name.
+        // The history records what Nodes do. The audit log records when somebody else acts on their behalf.
         let audit = commands.first().filter(|_| call.caller.role != Role::Node).map(|first| {
             Audit::begin(call.caller.clone(), first.action.name(), vec![format!("Node {}", call.agent.node)])
         });
@@ -165,7 +165,7 @@ impl AgentService {
         last_seen::silence(self.node.read(|ledger| ledger.tables().agents().len()))
     }
 
-    /// Records the agent, unless another one of its Node lives.
+    /// Registers the agent, unless another agent of its Node is alive.
     async fn accept(&self, call: &Call) -> Result<(), Status> {
         let PutAgent { node, machine, boot } = &call.agent;
         let recorded =
@@ -199,11 +199,11 @@ impl AgentService {
         })
     }
 
-    /// Fills in what the Pod's object says. Returns the reservations in which the bridge must bind the Pod first.
+    /// Completes the Attach from the Pod object. Returns the reservations in which the bridge must bind the Pod first.
     async fn complete(&self, call: &Call, attach: &mut Attach, in_use: bool) -> Result<Vec<StatefulSetId>, Unattached> {
         if in_use && let Some(uid) = self.predecessor(attach) {
             attach.pod.uid = uid;
-            // Should the predecessor end first, nothing is granted to a Pod that nobody has checked.
+            // If the earlier sandbox ends first, nothing may be allocated to this Pod, which was not checked.
             attach.pools.clear();
             return Ok(Vec::new());
         }
@@ -231,7 +231,7 @@ impl AgentService {
         Ok(wish.reservations)
     }
 
-    /// Records an attachment as soon as the ledger takes it, within one round.
+    /// Proposes an attachment as soon as the ledger accepts it. Waits for at most `ATTACH_WAIT`.
     async fn record(&self, call: &Call, mut attach: Attach, in_use: bool) -> Result<(), Unattached> {
         let until = call.deadline.min(Instant::now() + ROUND);
         let reservations = self.complete(call, &mut attach, in_use).await?;
@@ -243,7 +243,7 @@ impl AgentService {
             let unattached = if reservations.iter().any(is_unbound) {
                 Unattached::NotYet(format!("Pod {}/{} is not bound to its ordinal yet", pod.namespace, pod.name))
             } else {
-                // What would be refused is kept out of the log.
+                // Keep commands that would be rejected out of the log.
                 let refusal = match self.node.preview(&command) {
                     Ok(_) => self.propose(call, vec![command.clone()]).await?,
                     Err(rejection) => Some(rejection),

@@ -1,4 +1,4 @@
-//! What an operator sees of attachments.
+//! Listing and explaining attachments.
 
 use std::time::{Duration, Instant};
 

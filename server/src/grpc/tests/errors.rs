@@ -22,14 +22,14 @@ fn pool() -> Action {
     ip_pool("p", "10.0.0.10", "10.0.0.99")
 }
 
-/// A port that was free a moment ago: nothing listens there.
+/// An endpoint on which nothing listens: its port was free a moment ago.
 fn dead_endpoint() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port on loopback");
     listener.local_addr().expect("it is bound").to_string()
 }
 
 #[tokio::test]
-async fn a_write_of_unknown_fate_is_told_and_not_repeated() {
+async fn a_write_with_an_unknown_outcome_is_reported_and_not_retried() {
     let served = Served::start().await;
     served.replica.fate(&[Fate::AnswerLost]);
     let answer = served.client().propose(propose(&[pool()])).await;
@@ -39,7 +39,7 @@ async fn a_write_of_unknown_fate_is_told_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn repeating_a_write_of_unknown_fate_changes_nothing_more() {
+async fn retrying_a_write_with_an_unknown_outcome_is_idempotent() {
     let served = Served::start().await;
     served.apply(&[pool()]).await;
     served.replica.fate(&[Fate::AnswerLost]);
@@ -51,7 +51,7 @@ async fn repeating_a_write_of_unknown_fate_changes_nothing_more() {
 }
 
 #[tokio::test]
-async fn the_answer_at_the_deadline_says_that_the_fate_is_unknown() {
+async fn a_write_that_times_out_reports_an_unknown_outcome() {
     let served = Served::start().await;
     served.replica.fate(&[Fate::Stuck]);
     let client = served.client().with_timeout(Duration::from_millis(500));
@@ -60,7 +60,7 @@ async fn the_answer_at_the_deadline_says_that_the_fate_is_unknown() {
 }
 
 #[tokio::test]
-async fn overload_is_told_and_nothing_done() {
+async fn overload_is_reported_and_nothing_is_applied() {
     let served = Served::start().await;
     served.replica.fate(&[Fate::Overloaded]);
     let answer = served.client().propose(propose(&[pool()])).await;
@@ -69,7 +69,7 @@ async fn overload_is_told_and_nothing_done() {
 }
 
 #[tokio::test]
-async fn dead_endpoints_are_not_noticed() {
+async fn dead_endpoints_are_skipped() {
     let served = Served::start().await;
     let dead = dead_endpoint();
     let client = Client::new([dead.clone(), served.address.to_string(), dead.clone()]).expect("endpoints");
@@ -94,7 +94,7 @@ async fn calls_wait_for_a_leader_also_if_an_endpoint_is_dead() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_named_by_its_path() {
+async fn an_invalid_field_is_named_by_its_path() {
     let served = Served::start().await;
     let client = served.client();
     let mut request = propose(&[pool(), grant("vm", "p")]);
@@ -108,7 +108,7 @@ async fn what_makes_no_sense_is_named_by_its_path() {
 
     let answer = client.propose(v1::ProposeRequest { source: "kubernetes".into(), ..propose(&[pool()]) }).await;
     assert_eq!(answer, invalid("source", "kubernetes", "api, or manifests:NAME"));
-    // What only a bridge proposes has no message.
+    // Commands that only the bridge proposes have no protobuf message.
     let answer = client.propose(propose(&[pool(), Action::Adopt(Adopt::End)])).await;
     assert_eq!(answer, invalid("commands[1].action", "", "must be set"));
     let answer = client.propose(propose(&vec![pool(); 1_001])).await;
@@ -129,7 +129,7 @@ async fn what_makes_no_sense_is_named_by_its_path() {
 }
 
 #[tokio::test]
-async fn a_request_beyond_the_bound_is_refused() {
+async fn an_oversized_request_is_rejected() {
     let served = Served::start().await;
     let mut request = propose(&[pool()]);
     request.source = "x".repeat(5 << 20);
@@ -139,7 +139,7 @@ async fn a_request_beyond_the_bound_is_refused() {
     served.client().list_pools(v1::ListPoolsRequest::default()).await.expect("the server goes on");
 }
 
-/// Sends bytes as they are.
+/// A codec that sends raw bytes.
 #[derive(Clone, Copy, Default)]
 struct Raw;
 
@@ -179,7 +179,7 @@ impl Decoder for Raw {
 }
 
 #[tokio::test]
-async fn noise_is_answered_with_an_error_and_changes_nothing() {
+async fn garbage_bytes_get_an_error_and_change_nothing() {
     let served = Served::start().await;
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", served.address)).expect("a URL");
     let mut client = tonic::client::Grpc::new(endpoint.connect().await.expect("it listens"));
@@ -192,7 +192,7 @@ async fn noise_is_answered_with_an_error_and_changes_nothing() {
             let bytes = noise.new_tree(&mut runner).expect("bytes").current();
             client.ready().await.expect("the connection lives");
             if let Err(status) = client.unary(Request::new(bytes), path.clone(), Raw).await {
-                // tonic says INTERNAL of what does not decode at all.
+                // tonic returns INTERNAL for a message that does not decode.
                 let codes = [Code::InvalidArgument, Code::NotFound, Code::Internal];
                 assert!(codes.contains(&status.code()), "{method}: {status:?}");
             }

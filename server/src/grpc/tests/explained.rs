@@ -96,7 +96,7 @@ async fn everything_is_found_by_its_name() {
 }
 
 #[tokio::test]
-async fn all_of_one_name_are_shown_unless_a_kind_is_given() {
+async fn all_objects_with_a_name_are_explained_unless_a_kind_is_given() {
     let served = Served::start().await;
     fill(&served).await;
     let ask = async |what: &str, kind: &str| {
@@ -113,7 +113,7 @@ async fn all_of_one_name_are_shown_unless_a_kind_is_given() {
     assert!(matches!(&refused, Err(ClientError::Invalid { field, .. }) if field == "what"), "{refused:?}");
 }
 
-/// Of pools of one name, IPPools are meant; an ExternalIPPool is found if no IPPool has its name.
+/// A name means the IPPool, or the ExternalIPPool if no IPPool has that name.
 #[tokio::test]
 async fn a_grant_needs_no_kind() {
     let served = Served::start().await;
@@ -128,7 +128,7 @@ async fn a_grant_needs_no_kind() {
     }
 }
 
-/// A reservation of the namespace `default`, with other values in its spec.
+/// A reservation in the namespace `default`, with a modified spec.
 fn reserve_with(name: &str, replicas: u32, pool: &str, change: impl FnOnce(&mut ReserveSpec)) -> Action {
     let Action::Reserve(mut reserve) = reserve(name, replicas, pool) else { panic!("it reserves") };
     change(&mut reserve.spec);
@@ -139,7 +139,7 @@ fn set(name: &str) -> StatefulSetId {
     StatefulSetId { namespace: "default".into(), name: name.into() }
 }
 
-/// Expects that everything asked for has one explanation, with this text.
+/// Asserts that each name has one explanation, with this text.
 async fn expect(served: &Served, cases: &[(&str, &str)]) {
     for (what, text) in cases {
         let found = explain(served, what).await;
@@ -149,7 +149,7 @@ async fn expect(served: &Served, cases: &[(&str, &str)]) {
 }
 
 #[tokio::test]
-async fn an_address_that_nobody_can_get_says_why() {
+async fn an_unallocatable_address_is_explained() {
     let served = Served::start().await;
     let Action::PutEgress(own) = egress("own", "x") else { panic!("it puts") };
     let items = vec![EgressItem { pool: None, address: Some("192.0.2.200".parse().expect("an address")) }];
@@ -182,7 +182,7 @@ async fn an_address_that_nobody_can_get_says_why() {
 }
 
 #[tokio::test]
-async fn a_pod_without_an_address_says_what_its_stateful_set_waits_for() {
+async fn a_pod_without_an_address_shows_why_its_stateful_set_is_waiting() {
     let served = Served::start().await;
     served.apply(&[reserve("web", 1, "p"), pod("web-0", Some((set("web"), 0)), "p")]).await;
     let (waits, why) = ("uses no address; the StatefulSet has been waiting since revision", "there is no IPPool p");
@@ -190,7 +190,7 @@ async fn a_pod_without_an_address_says_what_its_stateful_set_waits_for() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_kept_says_until_when() {
+async fn a_retained_address_shows_its_expiry() {
     let served = Served::start().await;
     let week = Retention::After(604_800_000);
     served
@@ -231,7 +231,7 @@ async fn an_address_that_is_kept_says_until_when() {
 }
 
 #[tokio::test]
-async fn former_addresses_and_many_blocks_are_counted() {
+async fn previous_addresses_and_many_blocks_are_counted() {
     let served = Served::start().await;
     let Action::PutPool(gaps) = ip_pool("gaps", "10.0.1.0", "10.0.1.0") else { panic!("it puts") };
     let single = |n: u32| RangeSpec::StartEnd(format!("10.0.1.{}", 2 * n).into(), format!("10.0.1.{}", 2 * n).into());
@@ -267,7 +267,7 @@ async fn a_pod_is_found_in_every_namespace() {
 }
 
 #[tokio::test]
-async fn a_text_that_is_nearly_an_address_is_corrected() {
+async fn a_malformed_address_gets_a_correction() {
     let served = Served::start().await;
     for what in ["::ffff:10.0.0.5", "10.0.0.5/32", "10.0.0.5/24"] {
         let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: String::new() };

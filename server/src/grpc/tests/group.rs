@@ -58,7 +58,7 @@ async fn group() -> Vec<Member> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_member_takes_any_request() {
+async fn any_member_serves_any_request() {
     let members = group().await;
     for (number, member) in members.iter().enumerate() {
         let client = Client::new([&member.address]).expect("an endpoint");

@@ -17,7 +17,6 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::{Action, PoolId, PoolKind};
 
-/// What is known of everything of this name.
 async fn explain(served: &single::Served, what: &str) -> Vec<v1::Explanation> {
     let request = v1::ExplainRequest { read: None, what: what.to_owned(), kind: String::new() };
     served.client().explain(request).await.expect("it is there").items

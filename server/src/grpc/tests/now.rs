@@ -17,7 +17,7 @@ fn reasons(wait: Option<v1::Wait>) -> String {
 }
 
 #[tokio::test]
-async fn reasons_are_those_of_now() {
+async fn waiting_reasons_reflect_the_current_state() {
     let served = Served::start().await;
     let Action::Reserve(both) = reserve("web", 5, "p") else { panic!("it reserves") };
     let spec = ReserveSpec { pools: vec!["p".into(), "q".into()], ..both.spec };
@@ -42,9 +42,9 @@ async fn reasons_are_those_of_now() {
     assert_eq!(shown().await, "");
 }
 
-/// What a pool waited for first is gone; something else keeps it.
+/// The pool's first blocker is gone, and another one remains.
 #[tokio::test]
-async fn a_pool_waits_for_what_keeps_it_now() {
+async fn a_waiting_pool_shows_its_current_blocker() {
     let served = Served::start().await;
     let named = |name: &str| PoolId { kind: PoolKind::IpPool, name: name.into() };
     served
@@ -67,7 +67,7 @@ async fn a_pool_waits_for_what_keeps_it_now() {
 }
 
 #[tokio::test]
-async fn what_one_entry_does_not_finish_is_progressing() {
+async fn work_that_spans_entries_is_shown_as_progressing() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.99")]).await;
     served.apply(&[Action::PutSettings(PutSettings { entry_changes: Some(6), ..PutSettings::default() })]).await;
@@ -91,7 +91,7 @@ async fn what_one_entry_does_not_finish_is_progressing() {
 }
 
 #[tokio::test]
-async fn an_address_that_stays_says_so() {
+async fn an_egress_ip_left_on_an_unready_node_shows_the_reason() {
     let served = Served::start().await;
     served.apply(&[node("a", true), external_pool("x", "192.0.2.0/29"), egress("e", "x")]).await;
     let shown = async || {
@@ -106,13 +106,13 @@ async fn an_address_that_stays_says_so() {
         (address.node, address.stays)
     };
     assert_eq!(shown().await, (Some("a".to_owned()), false));
-    // The only Node there is.
+    // This is the only Node.
     served.apply(&[node("a", false)]).await;
     assert_eq!(shown().await, (Some("a".to_owned()), true));
 }
 
 #[tokio::test]
-async fn a_list_is_read_in_parts() {
+async fn a_list_is_paginated() {
     let served = Served::start().await;
     let client = served.client();
     let parts = client.export(v1::ExportRequest::default()).await.expect("an empty ledger answers, too");

@@ -45,7 +45,7 @@ async fn health_says_serving_once_the_replica_is_ready() {
 }
 
 #[tokio::test]
-async fn reflection_lists_the_services_and_knows_the_failures() {
+async fn reflection_lists_the_services_and_the_error_details() {
     let served = Served::start().await;
     let mut reflection = ServerReflectionClient::new(connect(&served).await);
     let ask = |message_request| ServerReflectionRequest { host: String::new(), message_request: Some(message_request) };
@@ -65,7 +65,7 @@ async fn reflection_lists_the_services_and_knows_the_failures() {
 }
 
 #[tokio::test]
-async fn a_reservation_is_shown_whole_and_in_parts() {
+async fn a_reservation_is_returned_whole_or_paginated() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19"), reserve("web", 5, "p"), reserve("large", 9, "p")]).await;
     let client = served.client();
@@ -101,7 +101,7 @@ async fn a_reservation_is_shown_whole_and_in_parts() {
 }
 
 #[tokio::test]
-async fn what_a_former_stateful_set_left_is_shown_with_its_rule() {
+async fn ordinals_of_a_previous_stateful_set_show_their_retention_rule() {
     let served = Served::start().await;
     let set = StatefulSetId { namespace: "default".into(), name: "web".into() };
     let pod = PodOwner {
@@ -130,7 +130,7 @@ async fn what_a_former_stateful_set_left_is_shown_with_its_rule() {
 }
 
 #[tokio::test]
-async fn pages_of_grants_are_the_whole_list() {
+async fn pages_of_grants_add_up_to_the_whole_list() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.1.0", "10.0.1.255"), ip_pool("q", "10.0.2.0", "10.0.2.9")]).await;
     let owners: Vec<_> = (0..25).map(|n| grant(&format!("vm-{n:02}"), "p")).collect();
@@ -169,7 +169,7 @@ async fn pages_of_grants_are_the_whole_list() {
 }
 
 #[tokio::test]
-async fn an_egress_without_a_node_is_explained_by_each() {
+async fn an_unassigned_egress_ip_is_explained_for_each_node() {
     let served = Served::start().await;
     let actions =
         [node("a", true), node("b", false), external_pool("x", "192.0.2.0/29"), egress("e1", "x"), egress("e2", "x")];
@@ -188,7 +188,7 @@ async fn an_egress_without_a_node_is_explained_by_each() {
 }
 
 #[tokio::test]
-async fn history_tells_who_held_an_address() {
+async fn history_lists_the_holders_of_an_address() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.10"), grant("old", "p")]).await;
     let release = holdfast_statemachine::command::ReleaseGrant {
@@ -204,10 +204,10 @@ async fn history_tells_who_held_an_address() {
 }
 
 #[tokio::test]
-async fn rows_are_the_ledger() {
+async fn exported_rows_equal_the_ledger() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.1.0", "10.0.9.255"), reserve("web", 1_500, "p"), node("a", true)]).await;
-    // What one entry leaves to the next.
+    // Work that one entry leaves to the next.
     (0..10).for_each(|_| served.replica.entry());
     let parts = served.client().export(v1::ExportRequest { read: None, rows: true }).await.expect("all rows");
     let header = parts[0].header.clone().expect("it is set");
@@ -228,7 +228,7 @@ async fn rows_are_the_ledger() {
 }
 
 #[tokio::test]
-async fn stale_reads_say_their_age_and_need_no_quorum() {
+async fn stale_reads_report_their_staleness_and_need_no_quorum() {
     let served = Served::start().await;
     served.replica.unconfirmed.store(u64::MAX, Ordering::SeqCst);
     let client = served.client().with_timeout(Duration::from_millis(300));
@@ -241,7 +241,7 @@ async fn stale_reads_say_their_age_and_need_no_quorum() {
 }
 
 #[tokio::test]
-async fn status_and_check_speak_of_the_replica() {
+async fn status_and_check_describe_the_replica() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.19"), grant("vm", "p")]).await;
     let client = served.client();

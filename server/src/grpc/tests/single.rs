@@ -20,16 +20,16 @@ use crate::grpc::proposal::COMMANDS_MAX;
 use crate::grpc::{Replica, ServeError, serve_replica};
 use crate::wire::Wire;
 
-/// What becomes of the next proposal.
+/// The injected failure of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// There is no leader.
     NoLeader,
-    /// It is not taken.
+    /// It is rejected because of overload.
     Overloaded,
-    /// It is applied, and its answer lost.
+    /// It is applied, and its response is lost.
     AnswerLost,
-    /// It is never applied, and no answer comes before the deadline.
+    /// It is never applied, and times out.
     Stuck,
 }
 
@@ -58,7 +58,7 @@ impl Single {
         }
     }
 
-    /// What becomes of the next proposals, the first last.
+    /// Sets the failures of the next proposals, in reverse order.
     pub fn fate(&self, fates: &[Fate]) {
         *self.fates.lock() = fates.to_vec();
     }
@@ -67,7 +67,7 @@ impl Single {
         self.index.load(Ordering::SeqCst)
     }
 
-    /// An entry without commands, as a leader proposes when something is due.
+    /// Applies an entry without commands, as a leader proposes when a deadline expires.
     pub fn entry(&self) {
         self.apply(Vec::new());
     }
@@ -177,7 +177,7 @@ impl Replica for Single {
     }
 }
 
-/// A server of one such replica on loopback, and how to stop it.
+/// A gRPC server for the mock replica, on loopback.
 pub struct Served {
     pub replica: Single,
     pub address: SocketAddr,

@@ -1,4 +1,4 @@
-//! Pools that limit Namespaces, and what an operator sees and frees of retained addresses.
+//! Namespace restrictions of pools, and listing and releasing retained addresses.
 
 use holdfast_api::v1;
 use holdfast_statemachine::Action;
@@ -16,7 +16,7 @@ fn web() -> StatefulSetId {
 }
 
 #[tokio::test]
-async fn a_pool_says_for_whom_it_is_and_who_holds_most_of_it() {
+async fn a_pool_shows_its_namespace_selector_and_top_namespaces() {
     let served = Served::start().await;
     let Action::PutPool(put) = ip_pool("p", "10.0.0.10", "10.0.0.19") else { panic!("it puts") };
     let tenants = |namespaces: &str| Tenants { namespaces: namespaces.parse().expect("a selector"), quota: Some(3) };
@@ -37,7 +37,7 @@ async fn a_pool_says_for_whom_it_is_and_who_holds_most_of_it() {
 }
 
 #[tokio::test]
-async fn what_is_retained_is_listed_with_its_end_and_freed_on_request() {
+async fn retained_addresses_are_listed_with_their_expiry_and_can_be_released() {
     let served = Served::start().await;
     let Action::Reserve(reserve) = reserve("web", 1, "p") else { panic!("it reserves") };
     let spec = ReserveSpec { when_deleted: Retention::After(60_000), ..reserve.spec };

@@ -15,7 +15,7 @@ async fn collect(watch: &mut holdfast_api::client::Watch, until: u64) -> Vec<u64
 }
 
 #[tokio::test]
-async fn a_watch_gives_every_change_once_over_a_restart() {
+async fn a_watch_delivers_every_change_once_across_a_restart() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.99")]).await;
     let request = v1::WatchRequest { after_revision: Some(0), of: Vec::new() };
@@ -32,7 +32,7 @@ async fn a_watch_gives_every_change_once_over_a_restart() {
 }
 
 #[tokio::test]
-async fn a_filter_passes_over_the_rest_and_still_moves_on() {
+async fn a_filtered_watch_skips_other_changes_and_still_advances() {
     let served = Served::start().await;
     served.apply(&[ip_pool("p", "10.0.0.10", "10.0.0.99"), grant("a", "p"), grant("b", "p")]).await;
     let owner = v1::Reference { kind: "Owner".into(), name: "b".into(), ..v1::Reference::default() };
@@ -56,7 +56,7 @@ async fn a_watch_without_a_revision_starts_at_the_latest() {
 }
 
 #[tokio::test]
-async fn a_gap_that_is_too_old_is_told_with_what_is_left() {
+async fn a_compacted_revision_is_reported_with_the_oldest_available() {
     let served = Served::start().await;
     let settings = holdfast_statemachine::command::PutSettings { history_rows: Some(1_000), ..Default::default() };
     served.apply(&[holdfast_statemachine::Action::PutSettings(settings)]).await;
@@ -74,7 +74,7 @@ async fn a_gap_that_is_too_old_is_told_with_what_is_left() {
 }
 
 #[tokio::test]
-async fn a_revision_that_is_not_yet_is_refused() {
+async fn a_future_revision_is_rejected() {
     let served = Served::start().await;
     let request = v1::WatchRequest { after_revision: Some(1), of: Vec::new() };
     let refused = served.client().watch(request).next().await;
